@@ -1,7 +1,7 @@
 //! Booted machines with a node and the agent of `hopmesh-work`.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use netns_tests::debian::{self, debian};
 use netns_tests::{Booted, Machine, package, wait_until};
@@ -13,6 +13,10 @@ pub const LOOP_DEVICES: &str =
 
 /// Time until an agent answers, on a busy machine.
 const READY: Duration = Duration::from_secs(90);
+/// Time for one step on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(150);
+/// Pause between two attempts, each of which starts several processes.
+const POLL: Duration = Duration::from_millis(500);
 /// The access policy. Without it, only the admin may deploy and host.
 const POLICY: &str = "default = 'allow'\n[[allow]]\nfrom = 'node:*'\nto = ['deploy:*', 'host:*']\n";
 /// Does the work of the maintainer scripts, and permits settings in network namespaces.
@@ -160,4 +164,26 @@ impl Work {
 #[must_use]
 pub fn workloads() -> PathBuf {
     debian::layer("workloads", include_str!("workloads.sh"))
+}
+
+/// Repeats a line of shell until its output or its error contains `expected`, and returns that.
+///
+/// # Panics
+/// If that does not happen within the time for one step on a busy machine.
+pub fn prints(machine: &Booted, line: &str, expected: &str) -> String {
+    let began = Instant::now();
+    loop {
+        let output = machine.shell(&format!("exec 2>&1; {line}; true"));
+        if output.contains(expected) {
+            println!("after {:.1?}: {line}\n{output}", began.elapsed());
+            return output;
+        }
+        let list = || machine.shell("hopmesh work list --wide");
+        assert!(
+            began.elapsed() < PATIENCE,
+            "`{line}` must print {expected:?}, but prints:\n{output}\n{}",
+            list()
+        );
+        std::thread::sleep(POLL);
+    }
 }

@@ -8,8 +8,8 @@ mkdir -p /etc/postgresql-common/createcluster.d
 echo 'create_main_cluster = false' > /etc/postgresql-common/createcluster.d/none.conf
 apt-get update
 apt-get install --yes --no-install-recommends --option Dpkg::Options::=--force-unsafe-io \
-    busybox-static crun docker-registry etcd-client etcd-server patroni podman postgresql python3 \
-    python3-etcd redis-server
+    busybox-static catatonit crun docker-registry etcd-client etcd-server patroni podman postgresql python3 \
+    python3-etcd redis-server restic
 apt-get clean
 rm /usr/sbin/policy-rc.d
 rm -f /etc/systemd/system/*.wants/etcd* /etc/systemd/system/*.wants/patroni* /etc/systemd/system/*.wants/postgresql* \

@@ -1,15 +1,11 @@
 //! Applications as people write them: real servers in images, and an update under load.
 #![cfg(test)]
 
-use std::time::{Duration, Instant};
-
 use netns_tests::{Booted, Lab};
-use work_netns_tests::Work;
+use work_netns_tests::{Work, prints};
 
 use super::kubectl::install;
 
-/// Time for one step on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(150);
 /// A request that is given up may still insert its order, so the limit is generous.
 const CURL: &str = "curl --silent --connect-timeout 5 --max-time 60";
 const PEERS: &str = "for n in 0 1; do kubectl exec ring-$n -- cat /www/version; done";
@@ -163,22 +159,4 @@ fn copy(machine: &Booted, files: &[&str]) {
     files
         .iter()
         .for_each(|file| machine.put(&folder.join(file), &format!("/root/{file}")));
-}
-
-/// Repeats a command until its output or its error contains `expected`.
-fn prints(machine: &Booted, line: &str, expected: &str) {
-    let began = Instant::now();
-    loop {
-        let output = machine.shell(&format!("exec 2>&1; {line}; true"));
-        if output.contains(expected) {
-            return println!("after {:.1?}: {line}\n{output}", began.elapsed());
-        }
-        let list = || machine.shell("hopmesh work list --wide");
-        assert!(
-            began.elapsed() < PATIENCE,
-            "`{line}` must print {expected:?}, but prints:\n{output}\n{}",
-            list()
-        );
-        std::thread::sleep(Duration::from_secs(1));
-    }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use netns_tests::{Booted, Lab, wait_for};
-use work_netns_tests::Work;
+use work_netns_tests::{Work, prints};
 
 /// Time for one step on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -45,6 +45,30 @@ const OTHERS: &str = r#"
     volumes: [./site:/site:ro]
     depends_on: {migrate: {condition: service_completed_successfully}}
 "#;
+/// A site that may run anywhere, and a client that stays on `a`.
+const SITE: &str = r#"
+services:
+  web:
+    image: localhost:5000/site
+    restart: always
+    init: true
+    command: httpd -f -p 8080 -h /www
+    healthcheck: {test: wget -qO- web:8080, interval: 1s}
+    deploy: {update_config: {order: start-first}}
+  proxy:
+    image: localhost/box
+    pull_policy: never
+    restart: always
+    init: true
+    command: sleep 9999
+    deploy: {placement: {constraints: [node.hostname==a]}}
+"#;
+const REGISTRY: &str = r#"set -e
+echo '{version: 0.1, storage: {inmemory: {}}, http: {addr: "localhost:5000"}}' >/root/registry.yml
+systemd-run --quiet docker-registry serve /root/registry.yml
+printf '[[registry]]\nlocation = "localhost:5000"\ninsecure = true\n' >/etc/containers/registries.conf
+until curl --silent localhost:5000; do sleep 0.1; done"#;
+const IN_PROXY: &str = "hopmesh work exec proxy--my-shop --";
 const FROM_STORE: &str = "curl --silent --max-time 5 my-store--my-shop.home.internal:7001";
 
 #[test]
@@ -103,6 +127,70 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
         "find /var/lib/private/hopmesh-work-runner -name copy",
         "",
     );
+
+    let address = a_service_keeps_its_address_when_its_machine_is_lost(a, b);
+    new_images_arrive_on_request_and_without_a_gap(a, &address);
+}
+
+/// Returns the address and port of `web`.
+fn a_service_keeps_its_address_when_its_machine_is_lost(a: &Booted, b: &Booted) -> String {
+    for machine in [a, b] {
+        machine.shell(REGISTRY);
+        push(machine, "first");
+    }
+    a.shell("hopmesh work drain a");
+    up(a, SITE);
+    prints(a, "hopmesh work list | grep ^0.web | tr -s ' '", "ready b");
+    a.shell("hopmesh work drain a --undo");
+
+    // Like nginx, the client resolves the name only once.
+    let found = prints(a, &format!("{IN_PROXY} wget -O- web:8080"), "first");
+    let address = found.split(['(', ')']).nth(1);
+    let address = address.expect("wget prints the address");
+
+    b.power_off();
+    a.shell("hopmesh revoke b");
+    prints(a, &get(address), "first");
+    address.into()
+}
+
+fn new_images_arrive_on_request_and_without_a_gap(a: &Booted, address: &str) {
+    let pull = "cd /root/My_Shop; hopmesh work pull";
+    prints(a, pull, "All images are up to date.");
+    push(a, "second");
+    up(a, SITE);
+    prints(a, pull, "web--my-shop has a new image");
+    prints(a, &get(address), "first");
+
+    up(a, SITE);
+    a.shell(&format!(
+        "{IN_PROXY} sh -ec 'until [ \"$page\" = second ]; do page=$(wget -qO- {address}); sleep 0.2; done'"
+    ));
+    push(a, "third");
+    a.shell("hopmesh work restart web--my-shop");
+    prints(a, &get(address), "third");
+
+    // Even an update that stops first waits for its image.
+    let typo = SITE.replace("5000/site", "5000/typo");
+    up(a, &typo.replace("start-first", "stop-first"));
+    prints(a, "hopmesh work list --wide", "its update waits");
+    assert_eq!(
+        a.shell(&format!("{IN_PROXY} wget -qO- {address}")),
+        "third\n"
+    );
+}
+
+fn get(address: &str) -> String {
+    format!("{IN_PROXY} timeout 3 wget -qO- {address}")
+}
+
+/// Moves the tag in a machine's own registry.
+fn push(machine: &Booted, version: &str) {
+    machine.shell(&format!(
+        "set -e; cd /root/image; mkdir -p www; echo {version} >www/index.html
+        tar c . | podman import - localhost/new
+        podman push localhost/new localhost:5000/site; podman rmi localhost/new"
+    ));
 }
 
 fn up(machine: &Booted, file: &str) -> String {
