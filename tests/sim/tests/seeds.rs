@@ -78,7 +78,9 @@ fn play_all(test: &str, seeds: u64, run: Play) {
                 return failed;
             }
             if let Err(why) = play(run, seed, false) {
-                failed.push(failure_report(test, seed, &why));
+                // At once, so that a run that is interrupted still shows its findings.
+                eprintln!("{}", failure_report(test, seed, &why));
+                failed.push(seed);
             }
         }
     };
@@ -86,7 +88,7 @@ fn play_all(test: &str, seeds: u64, run: Play) {
         clippy::disallowed_methods,
         reason = "seeds have nothing to do with each other"
     )]
-    let failed: Vec<String> = std::thread::scope(|scope| {
+    let failed: Vec<u64> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
@@ -99,8 +101,7 @@ fn play_all(test: &str, seeds: u64, run: Play) {
     });
     assert!(
         failed.is_empty(),
-        "{} of {seeds} seeds failed:\n{}",
-        failed.len(),
-        failed.join("\n")
+        "{} of {seeds} seeds failed: {failed:?}",
+        failed.len()
     );
 }
