@@ -1,4 +1,4 @@
-//! `freeze FOLDER` lets the binaries of `$HOPMESH_BIN` create three networks, and copies their
+//! `freeze FOLDER` lets the binaries of `$HOPMESH_BIN` create four networks, and copies their
 //! state to a new folder.
 //!
 //! tests/compatibility/README.md describes the result. `netns-tests/tests/compatibility` depends on
@@ -9,12 +9,15 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use hub_netns_tests::Hub;
-use netns_tests::{AddOn, DEADLINE, Echo, Guest, Internet, Machine, Up, hopmesh, peer, wait_until};
+use netns_tests::{
+    AddOn, DEADLINE, Echo, Guest, IdentityProvider, Internet, Machine, ProviderKind, Up, hopmesh,
+    peer, wait_until, words,
+};
 use nsm_netns_tests::Nsm;
 use serde_json::{Value, json};
 use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor};
-use work_netns_tests::Work;
+use work_netns_tests::{Work, prints};
 
 const MACHINES: [&str; 9] = [
     "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
@@ -40,6 +43,18 @@ from = "tag:staff"
 to = "node:member tcp/22"
 is = "denied"
 "#;
+const COMPANY_POLICY: &str = r#"default = "deny"
+
+[[allow]]
+from = ["user:*"]
+to = ["same-owner", "tag:server ssh:{user}"]
+
+[[allow]]
+from = ["group:ops"]
+to = ["tag:server", "tag:server ssh:root"]
+"#;
+/// The commands whose answers a later version must repeat from the company's state.
+const COMPANY_QUERIES: [&str; 5] = ["user list", "group list", "sso show", "dns", "policy show"];
 
 fn main() {
     let folder = std::env::args().nth(1).expect("usage: freeze FOLDER");
@@ -80,6 +95,7 @@ fn main() {
     stranger.await_ping(open.v4.into(), DEADLINE);
 
     freeze_host(&internet, &Path::new(&folder).join("host"));
+    facts["company"] = freeze_company(&internet, &Path::new(&folder).join("company"));
 
     facts["invite"] = admin.invite(&["--tag", "staff"]).into();
     facts["recovery"] = admin.json(&["recovery", "create"])["keys"][0]["line"].take();
@@ -136,10 +152,7 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
         (peer(&member.everybody(), revoked.name())["state"] == "revoked").then_some(())
     });
     for text in ["default = \"allow\"\n", POLICY] {
-        let _ = admin
-            .launch(&[], &["policy", "set", "-"], Some(text.as_bytes()))
-            .done(DEADLINE)
-            .ok();
+        set_policy(admin, text);
     }
 }
 
@@ -275,7 +288,8 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
         retry(member, &["share", "page", "--port", "8080", "--https"])["url"].take();
 }
 
-/// Runs a workload with an etcd on three booted machines, and copies the state of the first one.
+/// Runs a workload with an etcd, a volume and its backup on three booted machines, and copies the
+/// state of the first one.
 fn freeze_host(internet: &Internet, to: &Path) {
     let machines = ["host", "host2", "host3"].map(|name| internet.public(name));
     let booted = Work::start(machines.each_ref());
@@ -291,9 +305,57 @@ fn freeze_host(internet: &Internet, to: &Path) {
             .code
             .filter(|code| *code == 0)
     });
+
+    Work::offer(&booted[1], "--backups 1G");
+    prints(host, "hopmesh work backup db --to host2", "host2");
+
     host.shell("systemctl stop hopmesh-work@home hopmesh@home");
     copy(&host.path("var/lib/hopmesh/home"), to);
     copy(&host.path("var/lib/hopmesh-work/home"), &to.join("work"));
+}
+
+/// Creates a network with users, groups and single sign-on, and copies the state of its admin.
+/// Returns the answers to [`COMPANY_QUERIES`].
+fn freeze_company(internet: &Internet, to: &Path) -> Value {
+    let [admin, server, laptop, desk] =
+        ["company", "provider", "ana-laptop", "bob-desk"].map(|name| internet.public(name));
+    let run = |line: &str| admin.json(&words(line));
+    admin.up();
+    run("tag company server");
+    run("dns add printer A 192.168.9.20");
+
+    // Bob has joined with an invite, and is suspended.
+    let invite = run("user add bob --group sales")["invite"].take();
+    desk.join(invite.as_str().expect("an invite is text"));
+    run("user limit bob 3");
+    run("user suspend bob");
+
+    // Ana has logged in, so the admin keeps her refresh token.
+    let provider = IdentityProvider::start(ProviderKind::OidcProvider, &server, None);
+    provider.set_account(&server, "ana", &json!({}));
+    let issuer = format!("--issuer {} --ca {}", provider.issuer, provider.ca());
+    let settings = run(&format!(
+        "sso set {issuer} --client-id hopmesh --domain example.org --group Staff=ops"
+    ));
+    let link = settings["link"].as_str().expect("a link is text");
+    let login = laptop.launch(&[], &["login", link, "--machine-name", laptop.name()], None);
+    provider.log_in(&laptop, "ana", &login);
+    laptop.adopt(login);
+
+    run(&format!(
+        "sso workload set ci {issuer} --claim project=42 --tag ci"
+    ));
+    set_policy(&admin, COMPANY_POLICY);
+
+    let answers = COMPANY_QUERIES.map(|line| (line, run(line)));
+    admin.stop();
+    copy(&admin.state_dir(), to);
+    Value::from_iter(answers)
+}
+
+fn set_policy(admin: &Machine, text: &str) {
+    let command = admin.launch(&[], &["policy", "set", "-"], Some(text.as_bytes()));
+    let _ = command.done(DEADLINE).ok();
 }
 
 fn describe(up: &Up) -> Value {
