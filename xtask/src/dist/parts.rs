@@ -21,6 +21,9 @@ pub(crate) const WINDOWS: &str = "x86_64-pc-windows-gnu";
 const STRIP: &str = "-C strip=symbols";
 /// zig provides musl and its start files.
 const MUSL_OF_ZIG: &str = "-C link-self-contained=no";
+/// zig has no frameworks of Apple. These text stubs name the symbols that our libraries import from
+/// them, for the system's root certificates and time zone. If the linker misses one, add it there.
+const APPLE_FRAMEWORKS: &str = "-L framework=packaging/macos";
 /// Packs the folder `$0` into the reproducible archive `$1`, whose files have the time `$2`.
 const ZIP: &str = r#"export TZ=UTC LC_ALL=C; touch --date="@$2" "$0"/*; zip -qX "$1" "$0"/*"#;
 
@@ -184,7 +187,8 @@ impl<'a> Release<'a> {
 
     fn macos(&mut self, processor: &str) -> Result<(), Failure> {
         let target = format!("{processor}-apple-darwin");
-        let programs = self.compile(cross::build(&target)?, &target, NODE_CRATES, &[STRIP])?;
+        let flags = [APPLE_FRAMEWORKS, STRIP];
+        let programs = self.compile(cross::build(&target)?, &target, NODE_CRATES, &flags)?;
         self.tar(&self.stage(&format!("macos-{processor}"), &programs, "")?)
     }
 
