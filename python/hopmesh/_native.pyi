@@ -6,7 +6,7 @@ __all__ = ["Builder", "Listener", "Node", "Operation", "Stream", "UdpSocket", "W
 
 _T = TypeVar("_T")
 _Address: TypeAlias = tuple[str, int]
-_Identity: TypeAlias = tuple[str, str, list[str], bool, bool]
+_Identity: TypeAlias = tuple[str, str, list[str], bool, bool, str | None, list[str]]
 _Instance: TypeAlias = tuple[str, str, _Address, str | None, dict[str, str], bool]
 
 @final
