@@ -370,11 +370,20 @@ impl Members {
     }
 
     /// While we lack the ledger, the only node that packets may flow with: the admin that admitted
-    /// us, which we trust anyway. Any other may have been revoked before we joined.
+    /// us, which we trust unless an entry objects. Any other may have been revoked earlier.
     pub(crate) fn sole_partner(&self) -> Option<&Claims> {
         let admin = self.credential().guarantor();
-        let is_partner = self.lacks_ledger() && admin != self.own_id() && !self.is_former(&admin);
-        self.claims_of(&admin).filter(|_| is_partner)
+        if !self.lacks_ledger() || admin == self.own_id() || self.is_former(&admin) {
+            return None;
+        }
+
+        let standing = self.ledger.standing(&admin, None);
+        let is_unknown = standing == Standing::Undecided && !self.ledger.has_machine(&admin);
+        if standing == Standing::Member || is_unknown {
+            self.claims_of(&admin)
+        } else {
+            None
+        }
     }
 
     /// Those of our revisions in which peers can read our credential.
