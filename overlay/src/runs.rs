@@ -1,6 +1,9 @@
 //! Detects two machines with the same keys, for example after a virtual machine was cloned. Each
 //! start of a node chooses a random run number, which its initiations contain. A restarted machine
 //! has a new number; if a previous number returns, two machines are running.
+//!
+//! A response contains no run. Only its post-quantum secret shows that it comes from the same run,
+//! because that secret never leaves the memory.
 
 use crate::limits::{DUPLICATE_REPORT_TIME, RUNS_REMEMBERED};
 use std::collections::VecDeque;
@@ -9,7 +12,10 @@ use std::time::Instant;
 /// The runs of one peer.
 #[derive(Debug, Default)]
 pub(crate) struct Runs {
+    /// The run of the latest initiation that we have accepted.
     current: Option<u32>,
+    /// Whether our sessions are known to be with that run.
+    owns_sessions: bool,
     /// Previous runs, the latest first.
     earlier: VecDeque<u32>,
     /// When a previous run last returned.
@@ -19,9 +25,9 @@ pub(crate) struct Runs {
 /// The result for the run number of an initiation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Run {
-    /// The current run.
+    /// The run of our sessions, as far as we can tell.
     Same,
-    /// Another run, which replaces the current one.
+    /// Another run, which replaces that one.
     New,
     /// A previous run, while the current one has a session.
     Duplicate,
@@ -30,21 +36,29 @@ pub(crate) enum Run {
 impl Runs {
     /// Processes the run number of an initiation.
     pub(crate) fn take(&mut self, run: u32, has_session: bool, now: Instant) -> Run {
-        if *self.current.get_or_insert(run) == run {
+        let is_owner_known = std::mem::replace(&mut self.owns_sessions, true);
+        if self.current == Some(run) {
             return Run::Same;
         }
+
         if self.earlier.contains(&run) {
             self.duplicate = Some(now);
-            if has_session {
+            if has_session && is_owner_known {
                 return Run::Duplicate;
             }
         }
+
         self.earlier.retain(|earlier| *earlier != run);
         if let Some(before) = self.current.replace(run) {
             self.earlier.push_front(before);
         }
         self.earlier.truncate(RUNS_REMEMBERED);
-        Run::New
+        if is_owner_known { Run::New } else { Run::Same }
+    }
+
+    /// Notes a session from a response without a post-quantum secret, which any run may have sent.
+    pub(crate) fn handle_unknown_responder(&mut self) {
+        self.owns_sessions = false;
     }
 
     /// Whether two machines were running at the same time recently.

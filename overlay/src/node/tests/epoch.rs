@@ -261,6 +261,36 @@ fn a_node_reconnects_after_its_peers_have_forgotten_its_secret() {
 }
 
 #[test]
+fn the_first_retry_after_a_partition_succeeds_although_both_sides_have_rotated() {
+    for (apart_s, restarts) in [(20, true), (50, true), (20, false), (50, false)] {
+        let mut lab = Lab::with_two_admins();
+        let names: Vec<_> = (0..9).map(|n| format!("x{n}")).collect();
+        for name in &names {
+            lab.enrol(name);
+        }
+        lab.run(5 * SECOND);
+        lab.machines.truncate(2);
+
+        cut_off(&mut lab, 1);
+        for (n, name) in names.iter().enumerate() {
+            lab.command(n % 2, |node, now| node.revoke(name, now))
+                .unwrap();
+            lab.run(EPOCH_PAUSE);
+        }
+        if restarts {
+            // Then neither knows the revision of the other, or the secret that it has used last.
+            lab.restart(0);
+            lab.restart(1);
+        }
+        lab.run(apart_s * SECOND);
+
+        heal(&mut lab);
+        lab.run(40 * SECOND);
+        assert!(lab.connected(0, 1), "{apart_s} s, restarts: {restarts}");
+    }
+}
+
+#[test]
 fn partitioned_nodes_keep_communicating_under_their_old_secret() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     let apart = [lab.machines[2].remote, lab.machines[3].remote];

@@ -1,6 +1,7 @@
 //! Post-quantum secrecy: sessions get an ML-KEM secret without packet loss, despite lost messages,
 //! restarts and older peers.
 
+use super::handshake::is_initiation;
 use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
@@ -183,6 +184,33 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
         lab.lose = Box::new(|_| false);
         lost_in(&mut lab, 3 * KEM_GRACE);
         assert!(is_secret(&lab, 0, 1), "at {at}");
+    }
+}
+
+#[test]
+fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
+    for (at, restarted) in [(0, 1), (1, 0)] {
+        let mut lab = Lab::with(&["b"]);
+        lab.restart(restarted);
+        lab.run(SECOND);
+
+        // The other machine knows the previous run, and learns nothing of the next one.
+        let remote = lab.machines[restarted].remote;
+        lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
+        lab.restart(restarted);
+        lost_in(&mut lab, 15 * SECOND);
+        assert!(lab.connected(restarted, at));
+
+        lab.lose = Box::new(|_| false);
+        let (node, now) = (lab.id(at), lab.now);
+        let peers = &mut lab.machines[restarted].node.transport.peers;
+        peers.get_mut(&node).unwrap().retry_now(now);
+        lab.command(restarted, |_, _| ());
+
+        let dropped = lab.drops(at, DropReason::NoSession);
+        lost_in(&mut lab, 3 * SECOND);
+        assert!(is_secret(&lab, 0, 1));
+        assert_eq!(lab.drops(at, DropReason::NoSession), dropped, "at {at}");
     }
 }
 

@@ -5,7 +5,7 @@ use crate::drops::DropReason;
 use crate::identity::Identity;
 use crate::limits::{
     COOKIES_PER_ATTEMPT_MAX, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE, HANDSHAKE_RETRY,
-    IDLE_INITIATIONS_WITHOUT_CIRCUIT, INITIATIONS_THROUGH_HOPS,
+    IDLE_INITIATIONS_WITHOUT_CIRCUIT, INITIATIONS_THROUGH_HOPS, PERMANENT_SECRET_INTERVAL,
 };
 use crate::node::peering::discovery::knocks::Knocks;
 use crate::node::peering::{Context, PeeringOutput, SessionTable, Transport};
@@ -263,6 +263,9 @@ impl Initiator {
 
         if let Some(peer) = context.transport.peers.get_mut(&node) {
             peer.note_handshake_time(attempt.sent, now);
+            if !is_post_quantum {
+                peer.runs.handle_unknown_responder();
+            }
         }
 
         let local_index = attempt.local_index;
@@ -364,47 +367,58 @@ impl Initiator {
     }
 }
 
-/// The network secrets for initiations to a peer. The latest is always the last one, so that it
-/// makes the session if the peer knows it. Before it comes the secret that the peer last used, and
-/// after failed attempts also earlier ones in turn, because the peer may have been away.
+/// The network secrets for initiations to a peer, after `again` unanswered ones. The latest is
+/// always the last one, so that it makes the session if the peer knows it. Before it come the secret
+/// that the peer last used, and after failed attempts also others, because it may have been away.
 fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecret> {
-    let earlier: Vec<&NetworkSecret> = secrets.earlier().iter().map(|it| &it.secret).collect();
-    let shown = peer.epoch;
+    let current = secrets.current();
+    // A peer with a session has our epoch, or gets it through the session. Two new sessions at once
+    // would end the current one.
+    if peer.is_connected() && again < EARLIER_IN_USE_AFTER {
+        return vec![current.clone()];
+    }
+
+    let shown = peer.epoch.filter(|epoch| *epoch != current.epoch());
+    let is_shown = |secret: &NetworkSecret| shown == Some(secret.epoch());
+
+    // Later attempts are up to half a minute apart, so none of them may depend on a lucky guess.
+    let earlier = secrets.earlier();
+    let is_late = again >= PERMANENT_SECRET_INTERVAL && !earlier.is_empty();
+    let knows_permanent = peer.revisions.map(|it| it.highest() >= Revision::NINTH);
+    let is_due =
+        (is_late && knows_permanent != Some(false)) || secrets.permanent_for(again).is_some();
+    let permanent = secrets.permanent().filter(|it| is_due || is_shown(it));
+
+    let guesses = if is_due && knows_permanent == Some(true) {
+        vec![]
+    } else {
+        guessed_places(again, earlier.len())
+    };
+    let tried = earlier
+        .iter()
+        .enumerate()
+        .filter(|(place, it)| is_shown(&it.secret) || guesses.contains(place))
+        .map(|(_, it)| &it.secret);
+
+    tried.chain(permanent).chain([current]).cloned().collect()
+}
+
+/// The places of those among `count` earlier secrets whose turn it is after `again` unanswered
+/// initiations.
+fn guessed_places(again: usize, count: usize) -> Vec<usize> {
+    if again == 0 || count == 0 {
+        return vec![];
+    }
+
     // A peer that answers under none of the secrets is probably offline. From then on, one secret
     // per attempt is enough.
-    let first = again.saturating_sub(1) * EARLIER_TRIED;
-    let turns = if first < earlier.len() {
+    let first = (again - 1) * EARLIER_TRIED;
+    let turns = if first < count {
         first..first + EARLIER_TRIED
     } else {
         again..again + 1
     };
-
-    // A peer with a session has our epoch, or gets it through the session. Two new sessions at once
-    // would end the current one.
-    let has_session = peer.is_connected() && again < EARLIER_IN_USE_AFTER;
-    let in_turn =
-        |place: usize| again > 0 && turns.clone().any(|turn| turn % earlier.len() == place);
-    let is_tried = |(place, secret): &(usize, &&NetworkSecret)| {
-        let is_shown = shown == Some(secret.epoch()) && shown != Some(secrets.current().epoch());
-        !has_session && (is_shown || in_turn(*place))
-    };
-
-    let tried = earlier
-        .iter()
-        .enumerate()
-        .filter(is_tried)
-        .map(|(_, secret)| (*secret).clone());
-
-    // The peer may have missed more secrets than we keep, or we more than it does.
-    let has_shown = |it: &&NetworkSecret| shown == Some(it.epoch());
-    let permanent = secrets
-        .permanent_for(again)
-        .or(secrets.permanent().filter(has_shown));
-    let permanent = permanent.filter(|_| !has_session).cloned();
-    tried
-        .chain(permanent)
-        .chain([secrets.current().clone()])
-        .collect()
+    turns.map(|turn| turn % count).collect()
 }
 
 /// Whether to make the first contact with a peer through a hop, instead of sending unsolicited

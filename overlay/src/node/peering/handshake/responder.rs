@@ -276,8 +276,7 @@ impl Responder {
             return revision;
         }
 
-        // We do not learn the run of a machine that answers our initiation. So this may be the
-        // machine with the session, and the only one that can give it a post-quantum secret.
+        // A session that cannot carry packets must not keep out the machine that could repair it.
         let has_session =
             peer.is_connected() && !peer.paths.is_overdue() && !peer.secrecy.is_overdue(now);
         match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
