@@ -181,10 +181,11 @@ pub const EARLIER_WITH_COOKIE: u32 = 15;
 pub const EARLIER_COOKIE_REPLIES_MAX: u32 = 15;
 /// Each retry to an unresponsive peer also tries this many previous secrets, in turn, because the
 /// peer may have been offline during a revocation. Eight retries cover all sixteen; after that,
-/// each retry tries one.
+/// each retry tries one. A peer that knows the permanent secret needs only the first retries.
 pub const EARLIER_TRIED: usize = 2;
 /// Every this many retries, beacons or asks, one uses the permanent secret. It is for a member that
-/// has missed more secrets than its peers keep.
+/// has missed more secrets than its peers keep. A node that has previous secrets also uses it for
+/// all later retries, because its peer may have rotated the secret too.
 pub const PERMANENT_SECRET_INTERVAL: usize = 4;
 /// After this many unanswered initiations to a peer with a session, previous secrets are tried as
 /// well: the peer may have lost the session and its latest secret.
@@ -482,6 +483,9 @@ pub const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
 /// A session is kept for this long after the last packet or ping: programs often continue, and a
 /// new session costs 2 kB of handshakes.
 pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
+/// A peer whose log contains its own removal keeps its session for at most this long, so that we can
+/// read on to an entry that undoes it. That is time for thousands of entries.
+pub const REMOVED_SOURCE_LIFE: Duration = Duration::from_secs(30);
 /// A session without traffic is kept for this long after its handshake: a node that looks for
 /// neighbours only connects briefly.
 pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);

@@ -330,7 +330,7 @@ impl Membership {
     /// When to call [`Membership::handle_timeout`], and why.
     pub(super) fn deadline(&self) -> Option<(Instant, WaitReason)> {
         let deadlines = [
-            (self.entries.exchange.deadline(), WaitReason::Ledger),
+            (self.entries.deadline(), WaitReason::Ledger),
             (self.epochs.deadline(), WaitReason::Epoch),
             (
                 self.wanted_name.as_ref().map(|wanted| wanted.next),

@@ -6,6 +6,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use ed25519_dalek::SigningKey;
 use ledger::{Cause, Changes, Decision, Entry, Exchange, Statement, WriteError};
@@ -16,7 +17,7 @@ use wire::{EntryId, NodeId, Revision};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
-use crate::limits::{PERSIST_DELAY, UNASKED_ENTRY_RATE};
+use crate::limits::{PERSIST_DELAY, REMOVED_SOURCE_LIFE, UNASKED_ENTRY_RATE};
 use crate::node::CommandError;
 use crate::peer::Peer;
 use crate::state::StateFile;
@@ -35,6 +36,15 @@ pub(super) struct Entries {
     has_failed: bool,
     /// The nodes that our unsaved entries remove. They must still receive these.
     leaving: BTreeSet<NodeId>,
+    removed_source: Option<RemovedSource>,
+}
+
+/// A peer whose log has told us of its own removal while we were catching up. The rest of that log
+/// may undo the removal, and no other peer may be in reach. So it loses all but its session.
+#[derive(Clone, Copy)]
+struct RemovedSource {
+    node: NodeId,
+    until: Instant,
 }
 
 impl Entries {
@@ -47,7 +57,13 @@ impl Entries {
             writes: BTreeMap::new(),
             has_failed: false,
             leaving: BTreeSet::new(),
+            removed_source: None,
         }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let eviction = self.removed_source.map(|source| source.until);
+        self.exchange.deadline().into_iter().chain(eviction).min()
     }
 }
 
@@ -86,7 +102,7 @@ impl Membership {
     }
 
     /// Whether the budget allows this many entries without a command.
-    pub(crate) fn may_write(&self, count: usize, now: std::time::Instant) -> bool {
+    pub(crate) fn may_write(&self, count: usize, now: Instant) -> bool {
         self.entries
             .budget
             .has(UNASKED_ENTRY_RATE, count as u64, now)
@@ -277,6 +293,7 @@ impl Membership {
             self.members.refresh();
             if !is_pushed {
                 self.tell_removed_peers(node, before, context);
+                self.note_source(node, context.now);
             }
 
             // A removal must survive a crash, but the disk is not synced for each part of a long log.
@@ -300,6 +317,22 @@ impl Membership {
             let new: Vec<Entry> = self.members.ledger.entries_from(known).collect();
             self.entries.exchange.push(&new, Some(from), context.now);
         }
+    }
+
+    /// Notes the peer whose log we have just read from, if the ledger now removes it.
+    fn note_source(&mut self, node: NodeId, now: Instant) {
+        let is_removed = self.members.is_removed(&node) && !self.entries.leaving.contains(&node);
+        if is_removed && self.entries.removed_source.is_none() {
+            let until = now + REMOVED_SOURCE_LIFE;
+            self.entries.removed_source = Some(RemovedSource { node, until });
+        }
+    }
+
+    /// Whether a removed peer has its session only so that we can read the rest of its log.
+    pub(crate) fn is_removed_source(&self, node: &NodeId) -> bool {
+        self.entries
+            .removed_source
+            .is_some_and(|it| it.node == *node)
     }
 
     pub(super) fn run_exchange(&mut self, context: &Context<'_>) {
@@ -340,6 +373,7 @@ impl Membership {
         }
 
         let mut changes = self.members.take_changes();
+        changes.nodes.extend(self.take_finished_source(context.now));
         if self.members.ledger.has_unsaved() {
             let leaving = changes
                 .nodes
@@ -364,6 +398,20 @@ impl Membership {
             self.review_own_claims();
         }
         self.push(MembershipOutput::Changed(Box::new(changes)));
+    }
+
+    /// Returns the [`RemovedSource`] when it is time to judge it: its removal is undone, its time is
+    /// over, or we have read its whole log or that of a member.
+    fn take_finished_source(&mut self, now: Instant) -> Option<NodeId> {
+        let RemovedSource { node, until } = self.entries.removed_source?;
+        let is_conclusive = |peer| peer == node || self.members.credentials(&peer).is_some();
+        let has_read_all = self.entries.exchange.caught_up_with().any(is_conclusive);
+        if self.members.is_former(&node) && !has_read_all && now < until {
+            return None;
+        }
+
+        self.entries.removed_source = None;
+        Some(node)
     }
 }
 

@@ -291,7 +291,7 @@ impl Peering {
         self.remove_peer(node, transport, now);
     }
 
-    /// Stops relaying for a peer whose user is suspended.
+    /// Stops relaying for a peer that keeps its session only for the ledger.
     pub(crate) fn handle_suspension(node: NodeId, transport: &mut Transport, now: Instant) {
         Relay::end_circuits_of(node, transport, now);
     }

@@ -111,16 +111,20 @@ impl Node {
         if is_known && members.credentials(&node).is_none() {
             self.forget_member(node, now);
         }
-        if self.transport.peers.contains_key(&node) && self.members().is_suspended(&node) {
+
+        let is_source = self.membership.is_removed_source(&node);
+        let is_blocked = is_source || self.members().is_suspended(&node);
+        if is_blocked && self.transport.peers.contains_key(&node) {
             self.with_peering(
                 |_, context| Peering::handle_suspension(node, context.transport, now),
                 now,
             );
         }
-        if self.members().is_former(&node) {
-            self.evict(node, now);
-        } else {
+
+        if !self.members().is_former(&node) {
             self.review_peer(node, now);
+        } else if !is_source {
+            self.evict(node, now);
         }
         self.review_owner(node, now);
     }

@@ -98,6 +98,9 @@ impl Node {
         let Ok(message) = cbor::decode::<Message>(bytes) else {
             return self.drops.count(DropReason::Control);
         };
+        if self.membership.is_removed_source(&node) && !is_needed_for_ledger(&message) {
+            return self.drops.count(DropReason::Revoked);
+        }
         if !may_trigger_long_replies(&message) {
             return self.take_message(node, message, remote, now);
         }
@@ -300,6 +303,14 @@ impl Node {
             );
         }
     }
+}
+
+/// Whether a message exchanges entries, or maintains the session for that.
+fn is_needed_for_ledger(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Ledger(_) | Message::Ping { .. } | Message::Pong { .. } | Message::Close
+    )
 }
 
 /// Whether a message can cause replies that are much longer than itself. These count against the

@@ -14,10 +14,11 @@ use wire::icmp::Unreachable;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
 use super::handshake::is_initiation;
-use super::lab::{Flight, Lab, packet};
+use super::lab::{Flight, Lab, any_member, packet};
 use super::policy::{only, publish, publish_file};
 use crate::drops::DropReason;
-use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
+use crate::fastpath::Outbound;
+use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, REMOVED_SOURCE_LIFE, USED_SESSION_LIFE};
 use crate::log::Log;
 use crate::state::{Contact, StateFile};
 use crate::{Event, PeerState};
@@ -59,11 +60,14 @@ fn decide(lab: &mut Lab, decisions: impl IntoIterator<Item = Decision>) {
 fn crowded(range: &str, absent: u32) -> Lab {
     let mut lab = Lab::in_range(range);
     lab.enrol("b");
-    let admissions =
-        (0..absent).map(|number| Decision::Admit(Box::new(absent_member(&lab, number))));
-    let admissions: Vec<_> = admissions.collect();
-    decide(&mut lab, admissions);
+    add_absent_members(&mut lab, absent);
     lab
+}
+
+fn add_absent_members(lab: &mut Lab, count: u32) {
+    let admissions = (0..count).map(|number| Decision::Admit(Box::new(absent_member(lab, number))));
+    let admissions: Vec<_> = admissions.collect();
+    decide(lab, admissions);
 }
 
 fn peer_count(lab: &Lab, at: usize) -> usize {
@@ -110,6 +114,57 @@ fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
     assert!(lab.machines[c].node.members().lacks_ledger());
     assert_eq!(lab.received(0), [b"to the admin"]);
     assert_eq!(lab.received(c), [b"from the admin"]);
+}
+
+/// The admin `b` was once revoked. Its newcomer `c` reaches no other machine, and has read the
+/// revocation but not yet the approval. Returns both machines too.
+fn between_revocation_and_approval() -> (Lab, usize, usize) {
+    let mut lab = Lab::in_range("10.7.0.0/16");
+    let b = lab.enrol("b");
+    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    add_absent_members(&mut lab, 1000);
+    lab.command(0, |node, now| node.approve("b", now)).unwrap();
+    lab.run(60 * SECOND);
+    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.run(10 * SECOND);
+
+    lab.latency = SECOND / 10;
+    lab.machines[0].is_up = false;
+    let invite = lab.invite(b, &any_member());
+    let applicant = lab.apply(&invite, "c");
+    lab.run(2 * SECOND);
+    let c = lab.move_in(applicant);
+
+    lab.run(SECOND);
+    assert!(lab.machines[c].node.members().is_removed(&lab.id(b)));
+    (lab, b, c)
+}
+
+#[test]
+fn a_newcomer_reads_past_the_undone_revocation_of_its_only_contact() {
+    let (mut lab, b, c) = between_revocation_and_approval();
+    assert!(matches!(lab.send(c, b, b"x"), Outbound::Unreachable(..)));
+
+    lab.run(30 * SECOND);
+    assert!(reaches(&mut lab, c, b));
+}
+
+#[test]
+fn a_revoked_peer_that_withholds_the_rest_of_its_log_loses_its_session() {
+    let (mut lab, b, c) = between_revocation_and_approval();
+    let is_peer = |lab: &Lab| {
+        lab.machines[c]
+            .node
+            .transport
+            .peers
+            .contains_key(&lab.id(b))
+    };
+    lab.lose = Box::new(|flight| flight.bytes.len() > 300);
+
+    lab.run(REMOVED_SOURCE_LIFE / 2);
+    assert!(is_peer(&lab) && !reaches(&mut lab, b, c));
+    lab.run(REMOVED_SOURCE_LIFE / 2);
+    assert!(!is_peer(&lab));
 }
 
 #[test]
