@@ -14,12 +14,21 @@ use std::time::Instant;
 pub(crate) struct Runs {
     /// The run of the latest initiation that we have accepted.
     current: Option<u32>,
-    /// Whether our sessions are known to be with that run.
-    owns_sessions: bool,
+    /// Whether our sessions are known to be with that run. A later run may have answered us.
+    is_current_certain: bool,
     /// Previous runs, the latest first.
     earlier: VecDeque<u32>,
     /// When a previous run last returned.
     duplicate: Option<Instant>,
+}
+
+/// What we know about the sender of an initiation, besides its run number.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Evidence {
+    /// Whether we have a working session with a machine that has its keys.
+    pub(crate) has_session: bool,
+    /// Whether our session has a post-quantum secret, and the sender names none of ours.
+    pub(crate) lacks_secret: bool,
 }
 
 /// The result for the run number of an initiation.
@@ -35,15 +44,16 @@ pub(crate) enum Run {
 
 impl Runs {
     /// Processes the run number of an initiation.
-    pub(crate) fn take(&mut self, run: u32, has_session: bool, now: Instant) -> Run {
-        let is_owner_known = std::mem::replace(&mut self.owns_sessions, true);
+    pub(crate) fn take(&mut self, run: u32, evidence: Evidence, now: Instant) -> Run {
         if self.current == Some(run) {
+            self.is_current_certain = true;
             return Run::Same;
         }
 
+        let is_other_run = self.is_current_certain || evidence.lacks_secret;
         if self.earlier.contains(&run) {
             self.duplicate = Some(now);
-            if has_session && is_owner_known {
+            if evidence.has_session && is_other_run {
                 return Run::Duplicate;
             }
         }
@@ -53,12 +63,13 @@ impl Runs {
             self.earlier.push_front(before);
         }
         self.earlier.truncate(RUNS_REMEMBERED);
-        if is_owner_known { Run::New } else { Run::Same }
+        self.is_current_certain = true;
+        if is_other_run { Run::New } else { Run::Same }
     }
 
     /// Notes a session from a response without a post-quantum secret, which any run may have sent.
     pub(crate) fn handle_unknown_responder(&mut self) {
-        self.owns_sessions = false;
+        self.is_current_certain = false;
     }
 
     /// Whether two machines were running at the same time recently.
@@ -73,35 +84,68 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
+    const CONNECTED: Evidence = Evidence {
+        has_session: true,
+        lacks_secret: false,
+    };
+    const DISCONNECTED: Evidence = Evidence {
+        has_session: false,
+        ..CONNECTED
+    };
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "virtual time counts from any instant"
+    )]
+    fn any_instant() -> Instant {
+        Instant::now()
+    }
+
+    #[test]
+    fn a_clone_does_not_displace_a_machine_that_has_only_answered() {
+        let (clone, original, restarted) = (1, 2, 3);
+        let now = any_instant();
+        let mut runs = Runs::default();
+        runs.take(clone, DISCONNECTED, now);
+        runs.take(original, CONNECTED, now);
+        runs.handle_unknown_responder();
+
+        let without_secret = Evidence {
+            lacks_secret: true,
+            ..CONNECTED
+        };
+        assert_eq!(runs.take(clone, without_secret, now), Run::Duplicate);
+        assert_eq!(runs.take(restarted, CONNECTED, now), Run::Same);
+    }
+
     #[test]
     fn a_returning_run_id_reveals_a_duplicate_machine() {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "virtual time counts from any instant"
-        )]
-        let now = Instant::now();
+        let now = any_instant();
         let mut runs = Runs::default();
         assert_eq!(
-            runs.take(0, true, now),
+            runs.take(0, CONNECTED, now),
             Run::Same,
             "the first run must not count as a restart"
         );
         for run in 1..20 {
             assert_eq!(
-                [runs.take(run, true, now), runs.take(run, true, now)],
+                [
+                    runs.take(run, CONNECTED, now),
+                    runs.take(run, CONNECTED, now)
+                ],
                 [Run::New, Run::Same]
             );
         }
         assert!(!runs.has_duplicate(now));
-        assert_eq!(runs.take(18, true, now), Run::Duplicate);
+        assert_eq!(runs.take(18, CONNECTED, now), Run::Duplicate);
         assert!(runs.has_duplicate(now));
         assert_eq!(
-            runs.take(19, true, now),
+            runs.take(19, CONNECTED, now),
             Run::Same,
             "the run with the session must keep it"
         );
         assert_eq!(
-            runs.take(18, false, now),
+            runs.take(18, DISCONNECTED, now),
             Run::New,
             "the other run must be accepted once the session is gone"
         );

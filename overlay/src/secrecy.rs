@@ -191,6 +191,11 @@ impl Secrecy {
         Some((agreed.id, &agreed.key))
     }
 
+    /// Whether we have the secret with this id.
+    pub(crate) fn has(&self, id: u32) -> bool {
+        self.agreed.iter().any(|agreed| agreed.id == id)
+    }
+
     /// The secret that a peer's handshake names, if we still have it.
     pub(crate) fn named(&mut self, id: u32) -> Option<&[u8; 32]> {
         let agreed = self.agreed.iter_mut().find(|agreed| agreed.id == id)?;

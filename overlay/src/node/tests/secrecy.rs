@@ -6,6 +6,7 @@ use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
 use crate::limits::{KEM_ATTEMPTS_MAX, KEM_GRACE, REKEY_AFTER};
+use crate::runs::Evidence;
 use problem::Problem;
 use std::time::Duration;
 use wire::datagram::Datagram;
@@ -179,7 +180,11 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
         let (node, now) = (lab.id(original), lab.now);
         let peer = lab.machines[at].node.transport.peers.get_mut(&node);
         let run_of_clone = 7;
-        peer.unwrap().runs.take(run_of_clone, false, now);
+        let evidence = Evidence {
+            has_session: false,
+            lacks_secret: false,
+        };
+        peer.unwrap().runs.take(run_of_clone, evidence, now);
 
         lab.lose = Box::new(|_| false);
         lost_in(&mut lab, 3 * KEM_GRACE);

@@ -385,11 +385,13 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
     let earlier = secrets.earlier();
     let is_late = again >= PERMANENT_SECRET_INTERVAL && !earlier.is_empty();
     let knows_permanent = peer.revisions.map(|it| it.highest() >= Revision::NINTH);
-    let is_due =
-        (is_late && knows_permanent != Some(false)) || secrets.permanent_for(again).is_some();
-    let permanent = secrets.permanent().filter(|it| is_due || is_shown(it));
+    let may_know_permanent = knows_permanent.unwrap_or(true);
+    let uses_permanent = (is_late && may_know_permanent) || secrets.permanent_for(again).is_some();
+    let permanent = secrets
+        .permanent()
+        .filter(|it| uses_permanent || is_shown(it));
 
-    let guesses = if is_due && knows_permanent == Some(true) {
+    let guesses = if uses_permanent && knows_permanent == Some(true) {
         vec![]
     } else {
         guessed_places(again, earlier.len())

@@ -9,7 +9,7 @@ use crate::node::peering::{Context, PeeringOutput, Roster, SessionTable};
 use crate::node::{ClockReading, Params};
 use crate::noise::{Handshake, Noise};
 use crate::random::Random;
-use crate::runs::Run;
+use crate::runs::{Evidence, Run};
 use crate::secrets::Secrets;
 use crate::session::{Role, Session};
 use nat::Remote;
@@ -279,7 +279,12 @@ impl Responder {
         // A session that cannot carry packets must not keep out the machine that could repair it.
         let has_session =
             peer.is_connected() && !peer.paths.is_overdue() && !peer.secrecy.is_overdue(now);
-        match asked.run.map(|run| peer.runs.take(run, has_session, now)) {
+        let has_secret = asked.secret.is_some_and(|id| peer.secrecy.has(id));
+        let evidence = Evidence {
+            has_session,
+            lacks_secret: peer.is_post_quantum() == Some(true) && !has_secret,
+        };
+        match asked.run.map(|run| peer.runs.take(run, evidence, now)) {
             None | Some(Run::Same) => {}
             Some(Run::New) => {
                 // The machine has restarted and lost its sessions. If it has not, there are two
