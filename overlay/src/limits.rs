@@ -485,7 +485,7 @@ pub const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
 pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
 /// A peer whose log contains its own removal keeps its session for at most this long, so that we can
 /// read on to an entry that undoes it. That is time for thousands of entries.
-pub const REMOVED_SOURCE_LIFE: Duration = Duration::from_secs(30);
+pub const EVICTION_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A session without traffic is kept for this long after its handshake: a node that looks for
 /// neighbours only connects briefly.
 pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);

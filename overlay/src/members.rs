@@ -370,7 +370,7 @@ impl Members {
     }
 
     /// While we lack the ledger, the only node that packets may flow with: the admin that admitted
-    /// us, which we trust unless an entry objects. Any other may have been revoked earlier.
+    /// us, unless an entry removes or suspends it. Any other may have been revoked earlier.
     pub(crate) fn sole_partner(&self) -> Option<&Claims> {
         let admin = self.credential().guarantor();
         if !self.lacks_ledger() || admin == self.own_id() || self.is_former(&admin) {

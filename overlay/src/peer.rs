@@ -18,8 +18,10 @@ use nat::{PathMtu, Paths, Remote, Traffic};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use wire::control::Message;
 use wire::datagram::write_initiation;
 use wire::handshake::HandshakeRefusal;
+use wire::ledger::LedgerMessage::{Entries, Fetch, Status, Want};
 use wire::mac::{Cookie, MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
@@ -348,6 +350,8 @@ pub(crate) struct Peer {
     pub(crate) revisions: Option<Revisions>,
     /// Whether it cannot read our credential, so that we do not dial it.
     pub(crate) is_too_old: bool,
+    /// Whether it is no longer a member, and has a session only so that we can read its log.
+    pub(crate) is_former: bool,
     /// Its wall clock, as last reported.
     pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
@@ -394,6 +398,7 @@ impl Peer {
             refusal: None,
             revisions: None,
             is_too_old: false,
+            is_former: false,
             clock: None,
             epoch: None,
             secrecy: Secrecy::default(),
@@ -404,6 +409,21 @@ impl Peer {
 
     pub(crate) fn is_connected(&self) -> bool {
         self.sessions.current().is_some() && self.paths.primary().is_some()
+    }
+
+    /// Whether we send it this message. A former member gets only requests for its log.
+    pub(crate) fn may_receive(&self, message: &Message) -> bool {
+        let is_request = matches!(
+            message,
+            Message::Ledger(Status(_) | Want { .. } | Fetch { .. })
+        );
+        !self.is_former || is_request || maintains_session(message)
+    }
+
+    /// Whether we accept this message from it. A former member may only send its log.
+    pub(crate) fn may_send(&self, message: &Message) -> bool {
+        let is_answer = matches!(message, Message::Ledger(Status(_) | Entries { .. }));
+        !self.is_former || is_answer || maintains_session(message)
     }
 
     /// The label of the primary path, if that is a circuit.
@@ -624,4 +644,11 @@ impl Peer {
         });
         evicted.map(|staged| staged.packet)
     }
+}
+
+fn maintains_session(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Ping { .. } | Message::Pong { .. } | Message::Close
+    )
 }

@@ -250,7 +250,7 @@ impl Membership {
     pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         links.retain(|(node, _)| self.members.claims_of(node).is_none_or(may_admit));
-        links.retain(|(node, _)| !self.members.is_suspended(node));
+        links.retain(|(node, _)| !self.members.is_suspended(node) && !self.members.is_former(node));
         if links.iter().any(|(node, _)| can_be_dialled(node, context)) {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }

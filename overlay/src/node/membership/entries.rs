@@ -17,7 +17,7 @@ use wire::{EntryId, NodeId, Revision};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
-use crate::limits::{PERSIST_DELAY, REMOVED_SOURCE_LIFE, UNASKED_ENTRY_RATE};
+use crate::limits::{EVICTION_DELAY_MAX, PERSIST_DELAY, UNASKED_ENTRY_RATE};
 use crate::node::CommandError;
 use crate::peer::Peer;
 use crate::state::StateFile;
@@ -36,13 +36,13 @@ pub(super) struct Entries {
     has_failed: bool,
     /// The nodes that our unsaved entries remove. They must still receive these.
     leaving: BTreeSet<NodeId>,
-    removed_source: Option<RemovedSource>,
+    postponed_eviction: Option<PostponedEviction>,
 }
 
-/// A peer whose log has told us of its own removal while we were catching up. The rest of that log
-/// may undo the removal, and no other peer may be in reach. So it loses all but its session.
+/// A peer that the first part of its own log has made a former member. The rest of that log may undo
+/// this, and no other peer may be in reach. So we keep its session, only to read on.
 #[derive(Clone, Copy)]
-struct RemovedSource {
+struct PostponedEviction {
     node: NodeId,
     until: Instant,
 }
@@ -57,12 +57,12 @@ impl Entries {
             writes: BTreeMap::new(),
             has_failed: false,
             leaving: BTreeSet::new(),
-            removed_source: None,
+            postponed_eviction: None,
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let eviction = self.removed_source.map(|source| source.until);
+        let eviction = self.postponed_eviction.map(|it| it.until);
         self.exchange.deadline().into_iter().chain(eviction).min()
     }
 }
@@ -293,7 +293,7 @@ impl Membership {
             self.members.refresh();
             if !is_pushed {
                 self.tell_removed_peers(node, before, context);
-                self.note_source(node, context.now);
+                self.postpone_eviction(node, context.now);
             }
 
             // A removal must survive a crash, but the disk is not synced for each part of a long log.
@@ -319,19 +319,19 @@ impl Membership {
         }
     }
 
-    /// Notes the peer whose log we have just read from, if the ledger now removes it.
-    fn note_source(&mut self, node: NodeId, now: Instant) {
-        let is_removed = self.members.is_removed(&node) && !self.entries.leaving.contains(&node);
-        if is_removed && self.entries.removed_source.is_none() {
-            let until = now + REMOVED_SOURCE_LIFE;
-            self.entries.removed_source = Some(RemovedSource { node, until });
+    /// Notes the peer whose log we have just read from, if the ledger now refuses it.
+    fn postpone_eviction(&mut self, node: NodeId, now: Instant) {
+        let is_former = self.members.is_former(&node) && !self.entries.leaving.contains(&node);
+        if is_former && self.entries.postponed_eviction.is_none() {
+            let until = now + EVICTION_DELAY_MAX;
+            self.entries.postponed_eviction = Some(PostponedEviction { node, until });
         }
     }
 
-    /// Whether a removed peer has its session only so that we can read the rest of its log.
-    pub(crate) fn is_removed_source(&self, node: &NodeId) -> bool {
+    /// Whether a former member has its session only so that we can read the rest of its log.
+    pub(crate) fn is_eviction_postponed(&self, node: &NodeId) -> bool {
         self.entries
-            .removed_source
+            .postponed_eviction
             .is_some_and(|it| it.node == *node)
     }
 
@@ -373,7 +373,7 @@ impl Membership {
         }
 
         let mut changes = self.members.take_changes();
-        changes.nodes.extend(self.take_finished_source(context.now));
+        changes.nodes.extend(self.take_due_eviction(context.now));
         if self.members.ledger.has_unsaved() {
             let leaving = changes
                 .nodes
@@ -400,17 +400,16 @@ impl Membership {
         self.push(MembershipOutput::Changed(Box::new(changes)));
     }
 
-    /// Returns the [`RemovedSource`] when it is time to judge it: its removal is undone, its time is
-    /// over, or we have read its whole log or that of a member.
-    fn take_finished_source(&mut self, now: Instant) -> Option<NodeId> {
-        let RemovedSource { node, until } = self.entries.removed_source?;
-        let is_conclusive = |peer| peer == node || self.members.credentials(&peer).is_some();
-        let has_read_all = self.entries.exchange.caught_up_with().any(is_conclusive);
+    /// Returns the node of the [`PostponedEviction`] when it is time to judge it: it is a member
+    /// again, we have read its whole log, or its time is over.
+    fn take_due_eviction(&mut self, now: Instant) -> Option<NodeId> {
+        let PostponedEviction { node, until } = self.entries.postponed_eviction?;
+        let has_read_all = self.entries.exchange.caught_up_with().any(|it| it == node);
         if self.members.is_former(&node) && !has_read_all && now < until {
             return None;
         }
 
-        self.entries.removed_source = None;
+        self.entries.postponed_eviction = None;
         Some(node)
     }
 }

@@ -292,7 +292,7 @@ impl Peering {
     }
 
     /// Stops relaying for a peer that keeps its session only for the ledger.
-    pub(crate) fn handle_suspension(node: NodeId, transport: &mut Transport, now: Instant) {
+    pub(crate) fn stop_relaying_for(node: NodeId, transport: &mut Transport, now: Instant) {
         Relay::end_circuits_of(node, transport, now);
     }
 

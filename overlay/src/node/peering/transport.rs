@@ -70,7 +70,9 @@ impl Transport {
 
     /// Encrypts a message and sends it to a peer, over its primary path unless `to` is given.
     pub(crate) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
-        if let Some(remote) = to.or_else(|| self.peers.get(node)?.paths.primary())
+        if let Some(peer) = self.peers.get(node)
+            && peer.may_receive(message)
+            && let Some(remote) = to.or_else(|| peer.paths.primary())
             && let Some(bytes) = self.seal_control(node, &cbor::encode(message))
         {
             self.transmit_as(kind_of(message), remote, bytes, None);

@@ -112,18 +112,21 @@ impl Node {
             self.forget_member(node, now);
         }
 
-        let is_source = self.membership.is_removed_source(&node);
-        let is_blocked = is_source || self.members().is_suspended(&node);
-        if is_blocked && self.transport.peers.contains_key(&node) {
-            self.with_peering(
-                |_, context| Peering::handle_suspension(node, context.transport, now),
-                now,
-            );
+        let is_postponed = self.membership.is_eviction_postponed(&node);
+        let is_blocked = is_postponed || self.members().is_suspended(&node);
+        if let Some(peer) = self.transport.peers.get_mut(&node) {
+            peer.is_former = is_postponed;
+            if is_blocked {
+                self.with_peering(
+                    |_, context| Peering::stop_relaying_for(node, context.transport, now),
+                    now,
+                );
+            }
         }
 
         if !self.members().is_former(&node) {
             self.review_peer(node, now);
-        } else if !is_source {
+        } else if !is_postponed {
             self.evict(node, now);
         }
         self.review_owner(node, now);
@@ -215,10 +218,11 @@ impl Node {
 
     fn forget_if_refused(&mut self, node: NodeId, now: Instant) {
         let members = self.members();
-        if members
+        let is_kept = members
             .chain(&node)
-            .is_some_and(|it| !members.keeps_member_record(it))
-        {
+            .is_none_or(|it| members.keeps_member_record(it));
+        // Without the credential, we could no longer tell that we must evict its node.
+        if !is_kept && !self.membership.is_eviction_postponed(&node) {
             self.directory.forget_owner(Kind::Member, node);
             self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
             self.with_membership(|membership, _| membership.forget_credential(&node), now);

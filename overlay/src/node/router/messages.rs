@@ -98,7 +98,8 @@ impl Node {
         let Ok(message) = cbor::decode::<Message>(bytes) else {
             return self.drops.count(DropReason::Control);
         };
-        if self.membership.is_removed_source(&node) && !is_needed_for_ledger(&message) {
+        let sender = self.transport.peers.get(&node);
+        if sender.is_some_and(|it| !it.may_send(&message)) {
             return self.drops.count(DropReason::Revoked);
         }
         if !may_trigger_long_replies(&message) {
@@ -303,14 +304,6 @@ impl Node {
             );
         }
     }
-}
-
-/// Whether a message exchanges entries, or maintains the session for that.
-fn is_needed_for_ledger(message: &Message) -> bool {
-    matches!(
-        message,
-        Message::Ledger(_) | Message::Ping { .. } | Message::Pong { .. } | Message::Close
-    )
 }
 
 /// Whether a message can cause replies that are much longer than itself. These count against the

@@ -24,7 +24,7 @@ fn name(text: &str) -> AppRecordName {
 }
 
 /// Puts a record; without a time to live it is permanent.
-fn put(
+pub(super) fn put(
     lab: &mut Lab,
     at: usize,
     text: &str,
@@ -45,7 +45,7 @@ fn delete(lab: &mut Lab, at: usize, text: &str) -> Result<(), AppRecordError> {
 }
 
 /// The records under a name that a machine knows: the owners' names and the values.
-fn seen(lab: &Lab, at: usize, text: &str) -> Vec<(String, String)> {
+pub(super) fn seen(lab: &Lab, at: usize, text: &str) -> Vec<(String, String)> {
     let records = lab.machines[at].node.directory().app_records();
     let value = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
     let records = records.with_name(&name(text)).iter();

@@ -13,12 +13,13 @@ use registry::Zone;
 use wire::icmp::Unreachable;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
+use super::app_records;
 use super::handshake::is_initiation;
 use super::lab::{Flight, Lab, any_member, packet};
 use super::policy::{only, publish, publish_file};
 use crate::drops::DropReason;
 use crate::fastpath::Outbound;
-use crate::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, REMOVED_SOURCE_LIFE, USED_SESSION_LIFE};
+use crate::limits::{CONNECTIONS_INTERVAL, EVICTION_DELAY_MAX, IDLE_PEERS_MAX, USED_SESSION_LIFE};
 use crate::log::Log;
 use crate::state::{Contact, StateFile};
 use crate::{Event, PeerState};
@@ -150,7 +151,37 @@ fn a_newcomer_reads_past_the_undone_revocation_of_its_only_contact() {
 }
 
 #[test]
-fn a_revoked_peer_that_withholds_the_rest_of_its_log_loses_its_session() {
+fn a_member_reads_past_the_undone_demotion_of_the_admitter_of_its_only_contact() {
+    let mut lab = Lab::in_range("10.7.0.0/16");
+    let admin = lab.enrol("admin");
+    let c = lab.enrol("c");
+    lab.command(0, |node, now| node.promote("admin", now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    lab.machines[c].is_up = false;
+
+    lab.command(0, |node, now| node.demote("admin", now))
+        .unwrap();
+    add_absent_members(&mut lab, 1000);
+    lab.command(0, |node, now| node.promote("admin", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    let invite = lab.invite(admin, &any_member());
+    let applicant = lab.apply(&invite, "b");
+    lab.run(2 * SECOND);
+    let b = lab.move_in(applicant);
+    lab.run(30 * SECOND);
+
+    lab.machines[0].is_up = false;
+    lab.machines[admin].is_up = false;
+    lab.machines[c].is_up = true;
+    lab.send(b, c, b"x");
+    lab.run(120 * SECOND);
+    assert!(reaches(&mut lab, c, b));
+}
+
+#[test]
+fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_session() {
     let (mut lab, b, c) = between_revocation_and_approval();
     let is_peer = |lab: &Lab| {
         lab.machines[c]
@@ -159,11 +190,15 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_loses_its_session() {
             .peers
             .contains_key(&lab.id(b))
     };
-    lab.lose = Box::new(|flight| flight.bytes.len() > 300);
+    let remote = lab.machines[b].remote;
+    lab.lose = Box::new(move |flight| flight.from == remote && flight.bytes.len() > 300);
+    app_records::put(&mut lab, c, "hub/door", "open", None).unwrap();
 
-    lab.run(REMOVED_SOURCE_LIFE / 2);
+    lab.run(EVICTION_DELAY_MAX / 2);
     assert!(is_peer(&lab) && !reaches(&mut lab, b, c));
-    lab.run(REMOVED_SOURCE_LIFE / 2);
+    assert_eq!(app_records::seen(&lab, b, "hub/door"), []);
+
+    lab.run(EVICTION_DELAY_MAX / 2);
     assert!(!is_peer(&lab));
 }
 
