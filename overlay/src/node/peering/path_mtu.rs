@@ -70,7 +70,12 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
         return;
     };
 
-    let remote = peer.sessions.current().and_then(|_| peer.paths.data_path());
+    let is_measurable = peer.sessions.current().is_some() && !peer.is_former;
+    let remote = if is_measurable {
+        peer.paths.data_path()
+    } else {
+        None
+    };
     let snapshot = PathSnapshot {
         path: remote.and_then(|remote| {
             Some(Measured {

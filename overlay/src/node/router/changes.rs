@@ -221,8 +221,8 @@ impl Node {
         let is_kept = members
             .chain(&node)
             .is_none_or(|it| members.keeps_member_record(it));
-        // Without the credential, we could no longer tell that we must evict its node.
-        if !is_kept && !self.membership.is_eviction_postponed(&node) {
+        // Without the credential, we could no longer tell that we must evict a peer.
+        if !is_kept && !self.transport.peers.contains_key(&node) {
             self.directory.forget_owner(Kind::Member, node);
             self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
             self.with_membership(|membership, _| membership.forget_credential(&node), now);
