@@ -50,10 +50,9 @@ impl Runs {
             return Run::Same;
         }
 
-        let is_other_run = self.is_current_certain || evidence.lacks_secret;
         if self.earlier.contains(&run) {
             self.duplicate = Some(now);
-            if evidence.has_session && is_other_run {
+            if evidence.has_session && (self.is_current_certain || evidence.lacks_secret) {
                 return Run::Duplicate;
             }
         }
@@ -63,8 +62,10 @@ impl Runs {
             self.earlier.push_front(before);
         }
         self.earlier.truncate(RUNS_REMEMBERED);
-        self.is_current_certain = true;
-        if is_other_run { Run::New } else { Run::Same }
+
+        // A missing secret alone ends no session: the initiation may be older than the secret.
+        let was_certain = std::mem::replace(&mut self.is_current_certain, true);
+        if was_certain { Run::New } else { Run::Same }
     }
 
     /// Notes a session from a response without a post-quantum secret, which any run may have sent.
@@ -115,7 +116,7 @@ mod tests {
             ..CONNECTED
         };
         assert_eq!(runs.take(clone, without_secret, now), Run::Duplicate);
-        assert_eq!(runs.take(restarted, CONNECTED, now), Run::Same);
+        assert_eq!(runs.take(restarted, without_secret, now), Run::Same);
     }
 
     #[test]

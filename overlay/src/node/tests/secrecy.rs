@@ -220,6 +220,29 @@ fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
 }
 
 #[test]
+fn a_first_initiation_that_arrives_after_the_key_exchange_loses_no_packet() {
+    for late in [0, 1] {
+        let mut lab = Lab::with(&["b"]);
+        let remote = lab.machines[late].remote;
+        let is_late = move |flight: &Flight| flight.from == remote && is_initiation(flight);
+        lab.lose = Box::new(is_late);
+        lab.sent.clear();
+        lab.restart(0);
+        lab.restart(1);
+        lab.run(SECOND / 100);
+
+        lab.lose = Box::new(|_| false);
+        lost_in(&mut lab, SECOND / 2);
+        assert!(is_secret(&lab, 0, 1));
+
+        // For example, it has waited for IPv6's neighbour discovery.
+        let initiation = lab.sent.iter().find(|it| is_late(it)).unwrap().clone();
+        lab.fly(initiation);
+        assert_eq!(lost_in(&mut lab, SECOND), 0, "from {late}");
+    }
+}
+
+#[test]
 fn a_peer_that_has_lost_its_secret_gets_no_second_grace() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
