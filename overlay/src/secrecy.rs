@@ -205,9 +205,12 @@ impl Secrecy {
         Some(&agreed.key)
     }
 
-    /// Deletes a secret. The peer responded to a handshake without using it, so it has restarted.
+    /// Deletes a secret and the earlier ones. The peer responded to a handshake without using it, so
+    /// it has restarted, and only a clone could still have any of them.
     pub(crate) fn forget(&mut self, id: u32) {
-        self.agreed.retain(|agreed| agreed.id != id);
+        if let Some(position) = self.agreed.iter().position(|agreed| agreed.id == id) {
+            self.agreed.drain(..=position);
+        }
     }
 }
 

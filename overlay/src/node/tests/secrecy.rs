@@ -193,6 +193,30 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
 }
 
 #[test]
+fn a_returning_clone_takes_no_packet_from_a_machine_that_has_only_answered() {
+    let mut lab = Lab::with(&["b"]);
+    lab.machines[1].is_up = false;
+    let clone = lab.clone_machine(1);
+    lab.run(5 * SECOND);
+    lab.machines[clone].is_up = false;
+    lab.machines[1].is_up = true;
+    lab.restart(1);
+    lab.run(5 * SECOND);
+
+    // The founder knows both earlier runs, and learns nothing of the next one.
+    let remote = lab.machines[1].remote;
+    lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
+    lab.restart(1);
+    lost_in(&mut lab, 30 * SECOND);
+    assert!(is_secret(&lab, 0, 1));
+
+    lab.machines[clone].is_up = true;
+    lab.send(clone, 0, b"x");
+    assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
+    assert!(lab.problems(0).iter().any(|it| it.contains("same keys")));
+}
+
+#[test]
 fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
     for (at, restarted) in [(0, 1), (1, 0)] {
         let mut lab = Lab::with(&["b"]);
