@@ -483,8 +483,9 @@ pub const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(5);
 /// A session is kept for this long after the last packet or ping: programs often continue, and a
 /// new session costs 2 kB of handshakes.
 pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
-/// A peer whose log contains its own removal keeps its session for at most this long, so that we can
-/// read on to an entry that undoes it. That is time for thousands of entries.
+/// If a peer's own log removes it, or demotes its admitter, the peer keeps its session for at most
+/// this long, so that we can read on to an entry that undoes that. It is time for thousands of
+/// entries.
 pub const EVICTION_DELAY_MAX: Duration = Duration::from_secs(30);
 /// A session without traffic is kept for this long after its handshake: a node that looks for
 /// neighbours only connects briefly.

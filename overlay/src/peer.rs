@@ -1,20 +1,20 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
+mod sessions;
+
 use crate::absence::Absence;
 use crate::limits::{
-    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, EXCHANGE_TIME,
-    HANDSHAKE_LIFE, HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, IDLE_REKEY_AFTER, OFFLINE_AFTER,
-    OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY, STAGED_LIFE,
-    STAGED_PACKETS_MAX, USED_SESSION_LIFE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, HANDSHAKE_LIFE,
+    HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, OFFLINE_AFTER, STAGED_LIFE, STAGED_PACKETS_MAX,
+    USED_SESSION_LIFE,
 };
 use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
 use crate::peers::PeerSchedule;
 use crate::runs::Runs;
 use crate::secrecy::Secrecy;
-use crate::session::{Role, Session};
 use crate::tables::PeerShared;
-use nat::{PathMtu, Paths, Remote, Traffic};
+use nat::{PathMtu, Paths, Remote};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,184 +26,7 @@ use wire::mac::{Cookie, MAC_LENGTH, MacKeys};
 use wire::{NetworkSecret, NodeId, NoisePublicKey, Revision, Revisions};
 use zeroize::Zeroizing;
 
-/// The results of a handshake besides the keys.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Terms {
-    /// The protocol revision that both ends use.
-    pub(crate) revision: Revision,
-    /// Whether the keys also depend on an ML-KEM secret.
-    pub(crate) is_post_quantum: bool,
-    /// Whether we are the side that starts ML-KEM exchanges.
-    pub(crate) leads: bool,
-}
-
-/// A session and the creation time of its keys.
-#[derive(Debug, Clone)]
-pub(crate) struct TimedSession {
-    pub(crate) session: Arc<Session>,
-    pub(crate) created_at: Instant,
-    /// The peer's traffic counters at that time.
-    traffic: Traffic,
-    /// When we first noticed that it had carried packets.
-    used: Option<Instant>,
-    /// Whether we created it as the responder and the peer has not used it yet.
-    is_awaited: bool,
-    terms: Terms,
-}
-
-impl TimedSession {
-    /// Wraps a session whose keys were just created.
-    pub(crate) fn new(session: Arc<Session>, terms: Terms, traffic: Traffic, now: Instant) -> Self {
-        Self {
-            session,
-            created_at: now,
-            traffic,
-            used: None,
-            is_awaited: false,
-            terms,
-        }
-    }
-
-    /// When its initiator must replace it.
-    fn rekey(&self, rekey_after: Duration) -> Instant {
-        match self.used {
-            Some(used) => used.max(self.created_at + rekey_after),
-            None => self.created_at + rekey_after.max(IDLE_REKEY_AFTER),
-        }
-    }
-
-    /// When it stops encrypting and decrypting.
-    pub(crate) fn end(&self) -> Instant {
-        match self.used {
-            Some(used) => (self.created_at + REJECT_AFTER).max(used + REJECT_AFTER - REKEY_AFTER),
-            None => self.created_at + IDLE_REKEY_AFTER + REJECT_AFTER - REKEY_AFTER,
-        }
-    }
-}
-
-/// All sessions with one peer.
-#[derive(Debug, Default)]
-pub(crate) struct Sessions {
-    /// The session that encrypts. It also decrypts.
-    current: Option<TimedSession>,
-    /// Sessions that only decrypt and finish repairs, in the order in which they were added.
-    /// The peer may still
-    /// encrypt with any of them: if both nodes initiate at once, there are two sessions, and an
-    /// ML-KEM exchange can add a third before each node knows which one the other uses.
-    others: Vec<TimedSession>,
-}
-
-impl Sessions {
-    pub(crate) fn current(&self) -> Option<&TimedSession> {
-        self.current.as_ref()
-    }
-
-    /// Adds a session that encrypts from now on. Returns the session that must be removed for it,
-    /// if any.
-    pub(crate) fn install_current(&mut self, held: TimedSession) -> Option<TimedSession> {
-        let before = self.current.replace(held)?;
-        self.keep(before)
-    }
-
-    /// Adds a session that waits for the peer's first datagram. Returns the session that must be
-    /// removed for it, if any.
-    pub(crate) fn install_next(&mut self, held: TimedSession) -> Option<TimedSession> {
-        self.keep(TimedSession {
-            is_awaited: true,
-            ..held
-        })
-    }
-
-    /// Whether the peer has not used our latest response yet.
-    pub(crate) fn has_unused_response(&self) -> bool {
-        self.others.iter().any(|held| held.is_awaited)
-    }
-
-    fn keep(&mut self, held: TimedSession) -> Option<TimedSession> {
-        let oldest = (self.others.len() == OTHER_SESSIONS_MAX).then(|| self.others.remove(0));
-        self.others.push(held);
-        oldest
-    }
-
-    /// Notes that the peer has used the session with this index. Returns whether the session was
-    /// waiting for that; if so, it encrypts from now on.
-    ///
-    /// If both nodes initiated at once, there are two new sessions. Both nodes must encrypt with
-    /// the same one, or they would also rekey at the same instant. `we_go_first` selects the one
-    /// that we initiated.
-    pub(crate) fn confirm(&mut self, index: u32, we_go_first: bool) -> bool {
-        let is_next = |held: &TimedSession| held.is_awaited && held.session.local_index == index;
-        let Some(place) = self.others.iter().position(is_next) else {
-            return false;
-        };
-        // The peer created the earlier sessions before this one, and does not return to them.
-        self.others[..=place]
-            .iter_mut()
-            .for_each(|held| held.is_awaited = false);
-        let next = &mut self.others[place];
-        let crossed = |ours: &TimedSession| {
-            ours.session.role == Role::Initiator && ours.created_at >= next.created_at
-        };
-        if we_go_first && self.current.as_ref().is_some_and(crossed) {
-            return true;
-        }
-        match &mut self.current {
-            Some(current) => std::mem::swap(current, next),
-            None => self.current = Some(self.others.remove(place)),
-        }
-        true
-    }
-
-    /// Removes and returns the sessions that `gone` selects.
-    pub(crate) fn take(&mut self, gone: impl Fn(&TimedSession) -> bool) -> Vec<TimedSession> {
-        let current = self.current.take_if(|held| gone(held));
-        self.others
-            .extract_if(.., |held| gone(held))
-            .chain(current)
-            .collect()
-    }
-
-    /// Updates which sessions have carried packets, from the peer's current traffic counters.
-    pub(crate) fn note_traffic(&mut self, traffic: Traffic, now: Instant) {
-        for held in self.current.iter_mut().chain(&mut self.others) {
-            if held.used.is_none() && held.traffic != traffic {
-                held.used = Some(now);
-            }
-        }
-    }
-
-    /// When the first session expires.
-    pub(crate) fn expiry(&self) -> Option<Instant> {
-        self.current
-            .iter()
-            .chain(&self.others)
-            .map(TimedSession::end)
-            .min()
-    }
-
-    /// When to rekey the current session.
-    pub(crate) fn rekey(&self, rekey_after: Duration) -> Option<Instant> {
-        let held = self.current.as_ref()?;
-        let has_exchanges = held.terms.revision >= Revision::THIRD;
-        let delay = match held.session.role {
-            // Usually, the ML-KEM exchange has already led to a new session by then.
-            _ if held.terms.leads => EXCHANGE_TIME,
-            Role::Initiator if !has_exchanges => Duration::ZERO,
-            Role::Initiator | Role::Responder => RESPONDER_REKEY_DELAY,
-        };
-        Some(held.rekey(rekey_after) + delay)
-    }
-
-    /// When we may start an ML-KEM exchange for the next session; `None` if the peer starts it.
-    pub(crate) fn exchange(&self, rekey_after: Duration) -> Option<Instant> {
-        let held = self.current.as_ref().filter(|held| held.terms.leads)?;
-        Some(if held.terms.is_post_quantum {
-            held.rekey(rekey_after)
-        } else {
-            held.created_at
-        })
-    }
-}
+pub(crate) use sessions::{Sessions, Terms, TimedSession};
 
 /// An initiation that was sent.
 pub(crate) struct SentInitiation {
@@ -350,8 +173,9 @@ pub(crate) struct Peer {
     pub(crate) revisions: Option<Revisions>,
     /// Whether it cannot read our credential, so that we do not dial it.
     pub(crate) is_too_old: bool,
-    /// Whether it is no longer a member, and has a session only so that we can read its log.
-    pub(crate) is_former: bool,
+    /// Whether the ledger refuses it, and it has a session only so that we can read the rest of its
+    /// log. The router copies this from `Membership`, which sending cannot see.
+    pub(crate) awaits_eviction: bool,
     /// Its wall clock, as last reported.
     pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
@@ -398,7 +222,7 @@ impl Peer {
             refusal: None,
             revisions: None,
             is_too_old: false,
-            is_former: false,
+            awaits_eviction: false,
             clock: None,
             epoch: None,
             secrecy: Secrecy::default(),
@@ -411,19 +235,20 @@ impl Peer {
         self.sessions.current().is_some() && self.paths.primary().is_some()
     }
 
-    /// Whether we send it this message. A former member gets only requests for its log.
-    pub(crate) fn may_receive(&self, message: &Message) -> bool {
+    /// Whether we may send it this message. A peer that awaits eviction gets only requests for its
+    /// log.
+    pub(crate) fn allows_outgoing(&self, message: &Message) -> bool {
         let is_request = matches!(
             message,
             Message::Ledger(Status(_) | Want { .. } | Fetch { .. })
         );
-        !self.is_former || is_request || maintains_session(message)
+        !self.awaits_eviction || is_request || maintains_session(message)
     }
 
-    /// Whether we accept this message from it. A former member may only send its log.
-    pub(crate) fn may_send(&self, message: &Message) -> bool {
+    /// Whether we accept this message from it. A peer that awaits eviction may only send its log.
+    pub(crate) fn allows_incoming(&self, message: &Message) -> bool {
         let is_answer = matches!(message, Message::Ledger(Status(_) | Entries { .. }));
-        !self.is_former || is_answer || maintains_session(message)
+        !self.awaits_eviction || is_answer || maintains_session(message)
     }
 
     /// The label of the primary path, if that is a circuit.

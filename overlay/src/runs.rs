@@ -22,7 +22,7 @@ pub(crate) struct Runs {
     duplicate: Option<Instant>,
 }
 
-/// What we know about the sender of an initiation, besides its run number.
+/// Facts about the sender of an initiation, besides its run number.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Evidence {
     /// Whether we have a working session with a machine that has its keys.
@@ -31,13 +31,13 @@ pub(crate) struct Evidence {
     pub(crate) lacks_secret: bool,
 }
 
-/// The result for the run number of an initiation.
+/// What the run number of an initiation means for our sessions with the peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Run {
-    /// The run of our sessions, as far as we can tell.
-    Same,
-    /// Another run, which replaces that one.
-    New,
+    /// Our sessions are with this run, or may be.
+    KeepsSessions,
+    /// Our sessions are with another run, which this one replaces.
+    EndsSessions,
     /// A previous run, while the current one has a session.
     Duplicate,
 }
@@ -47,7 +47,7 @@ impl Runs {
     pub(crate) fn take(&mut self, run: u32, evidence: Evidence, now: Instant) -> Run {
         if self.current == Some(run) {
             self.is_current_certain = true;
-            return Run::Same;
+            return Run::KeepsSessions;
         }
 
         if self.earlier.contains(&run) {
@@ -65,7 +65,11 @@ impl Runs {
 
         // A missing secret alone ends no session: the initiation may be older than the secret.
         let was_certain = std::mem::replace(&mut self.is_current_certain, true);
-        if was_certain { Run::New } else { Run::Same }
+        if was_certain {
+            Run::EndsSessions
+        } else {
+            Run::KeepsSessions
+        }
     }
 
     /// Notes a session from a response without a post-quantum secret, which any run may have sent.
@@ -116,7 +120,10 @@ mod tests {
             ..CONNECTED
         };
         assert_eq!(runs.take(clone, without_secret, now), Run::Duplicate);
-        assert_eq!(runs.take(restarted, without_secret, now), Run::Same);
+        assert_eq!(
+            runs.take(restarted, without_secret, now),
+            Run::KeepsSessions
+        );
     }
 
     #[test]
@@ -125,7 +132,7 @@ mod tests {
         let mut runs = Runs::default();
         assert_eq!(
             runs.take(0, CONNECTED, now),
-            Run::Same,
+            Run::KeepsSessions,
             "the first run must not count as a restart"
         );
         for run in 1..20 {
@@ -134,7 +141,7 @@ mod tests {
                     runs.take(run, CONNECTED, now),
                     runs.take(run, CONNECTED, now)
                 ],
-                [Run::New, Run::Same]
+                [Run::EndsSessions, Run::KeepsSessions]
             );
         }
         assert!(!runs.has_duplicate(now));
@@ -142,12 +149,12 @@ mod tests {
         assert!(runs.has_duplicate(now));
         assert_eq!(
             runs.take(19, CONNECTED, now),
-            Run::Same,
+            Run::KeepsSessions,
             "the run with the session must keep it"
         );
         assert_eq!(
             runs.take(18, DISCONNECTED, now),
-            Run::New,
+            Run::EndsSessions,
             "the other run must be accepted once the session is gone"
         );
         assert!(!runs.has_duplicate(now + DUPLICATE_REPORT_TIME + Duration::from_secs(1)));

@@ -473,18 +473,16 @@ impl Message {
         KEY_EXCHANGE_PREFIXES.iter().any(|it| bytes.starts_with(it))
     }
 
-    /// Encodes a [`Message::Measure`] with `length` bytes, but at least [`MEASURE_LENGTH_MIN`]. It
-    /// probes whether a packet of this length fits on the path, because sealing adds the same
-    /// number of bytes to both.
+    /// Creates a [`Message::Measure`] whose encoding has `length` bytes, but at least
+    /// [`MEASURE_LENGTH_MIN`]. It probes whether a packet of this length fits on the path, because
+    /// sealing adds the same number of bytes to both.
     #[must_use]
-    pub fn measure(token: u64, length: usize) -> Vec<u8> {
-        let with = |padding: usize| {
-            cbor::encode(&Self::Measure {
-                token,
-                padding: vec![0; padding].into(),
-            })
+    pub fn measure(token: u64, length: usize) -> Self {
+        let with = |padding: usize| Self::Measure {
+            token,
+            padding: vec![0; padding].into(),
         };
-        let bare = with(MEASURE_LENGTH_MIN).len() - MEASURE_LENGTH_MIN;
+        let bare = cbor::encode(&with(MEASURE_LENGTH_MIN)).len() - MEASURE_LENGTH_MIN;
         with(length.saturating_sub(bare).max(MEASURE_LENGTH_MIN - bare))
     }
 }
@@ -668,13 +666,14 @@ mod tests {
     fn an_mtu_probe_has_the_requested_length() {
         for token in [0, 23, 24, 255, 256, 1 << 16, 1 << 32, u64::MAX] {
             for length in [MEASURE_LENGTH_MIN, 1280, 1420, 8940, 65_475, 65_495] {
-                let bytes = Message::measure(token, length);
+                let bytes = cbor::encode(&Message::measure(token, length));
                 assert_eq!(bytes.len(), length, "{token}");
                 let read = cbor::decode::<Message>(&bytes);
                 assert!(matches!(read, Ok(Message::Measure { token: read, .. }) if read == token));
                 assert!(Message::has_length(&bytes));
             }
-            assert_eq!(Message::measure(token, 0).len(), MEASURE_LENGTH_MIN);
+            let shortest = cbor::encode(&Message::measure(token, 0));
+            assert_eq!(shortest.len(), MEASURE_LENGTH_MIN);
         }
     }
 

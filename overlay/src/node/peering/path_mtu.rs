@@ -70,7 +70,8 @@ pub(super) fn probe_if_due(node: NodeId, transport: &mut Transport, now: Instant
         return;
     };
 
-    let is_measurable = peer.sessions.current().is_some() && !peer.is_former;
+    // Probes that cannot be sent would count as lost, and lower the MTU.
+    let is_measurable = peer.sessions.current().is_some() && !peer.awaits_eviction;
     let remote = if is_measurable {
         peer.paths.data_path()
     } else {

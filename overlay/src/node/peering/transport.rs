@@ -71,9 +71,8 @@ impl Transport {
     /// Encrypts a message and sends it to a peer, over its primary path unless `to` is given.
     pub(crate) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
         if let Some(peer) = self.peers.get(node)
-            && peer.may_receive(message)
             && let Some(remote) = to.or_else(|| peer.paths.primary())
-            && let Some(bytes) = self.seal_control(node, &cbor::encode(message))
+            && let Some(bytes) = self.seal_control(node, message)
         {
             self.transmit_as(kind_of(message), remote, bytes, None);
         }
@@ -88,10 +87,17 @@ impl Transport {
         self.send(node, message, None);
     }
 
-    /// The encrypted datagram of a message; `None` without a session.
-    pub(super) fn seal_control(&self, node: &NodeId, message: &[u8]) -> Option<Vec<u8>> {
-        let held = self.peers.get(node)?.sessions.current()?;
-        let mut bytes = [&[0; HEADER_LENGTH], message, &[0; TAG_LENGTH]].concat();
+    /// The encrypted datagram of a message; `None` without a session, or if the peer must not get
+    /// the message.
+    pub(super) fn seal_control(&self, node: &NodeId, message: &Message) -> Option<Vec<u8>> {
+        let peer = self.peers.get(node)?;
+        if !peer.allows_outgoing(message) {
+            return None;
+        }
+
+        let held = peer.sessions.current()?;
+        let plaintext = cbor::encode(message);
+        let mut bytes = [&[0; HEADER_LENGTH], &plaintext[..], &[0; TAG_LENGTH]].concat();
         held.session
             .seal(PlaintextKind::Control, &mut bytes)
             .ok()

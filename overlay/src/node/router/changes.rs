@@ -115,7 +115,7 @@ impl Node {
         let is_postponed = self.membership.is_eviction_postponed(&node);
         let is_blocked = is_postponed || self.members().is_suspended(&node);
         if let Some(peer) = self.transport.peers.get_mut(&node) {
-            peer.is_former = is_postponed;
+            peer.awaits_eviction = is_postponed;
             if is_blocked {
                 self.with_peering(
                     |_, context| Peering::stop_relaying_for(node, context.transport, now),

@@ -99,7 +99,7 @@ impl Node {
             return self.drops.count(DropReason::Control);
         };
         let sender = self.transport.peers.get(&node);
-        if sender.is_some_and(|it| !it.may_send(&message)) {
+        if sender.is_some_and(|it| !it.allows_incoming(&message)) {
             return self.drops.count(DropReason::Revoked);
         }
         if !may_trigger_long_replies(&message) {

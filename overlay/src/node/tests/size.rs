@@ -10,7 +10,9 @@ use nat::Source;
 use policy::limits::FLOW_AGE_INTERVAL;
 use problem::{Limit, Problem};
 use registry::Zone;
+use wire::control::Message;
 use wire::icmp::Unreachable;
+use wire::ledger::LedgerMessage;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
 use super::app_records;
@@ -198,7 +200,22 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_
     assert!(is_peer(&lab) && !reaches(&mut lab, b, c));
     assert_eq!(app_records::seen(&lab, b, "hub/door"), []);
 
-    lab.run(EVICTION_DELAY_MAX / 2);
+    let newcomer = lab.id(c);
+    let refused = lab.drops(c, DropReason::Revoked);
+    let whole_log = Message::Ledger(LedgerMessage::Want {
+        from: 0,
+        have: vec![],
+    });
+    lab.command(b, |node, _| {
+        node.transport.send(&newcomer, &whole_log, None)
+    });
+    let sent = lab.sent.len();
+    lab.run(SECOND);
+    assert!(lab.drops(c, DropReason::Revoked) > refused);
+    let may_hold_entries = |flight: &Flight| flight.from != remote && flight.bytes.len() > 300;
+    assert!(!lab.sent[sent..].iter().any(may_hold_entries));
+
+    lab.run(EVICTION_DELAY_MAX / 2 - SECOND);
     assert!(!is_peer(&lab));
 }
 

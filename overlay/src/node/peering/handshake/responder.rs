@@ -285,8 +285,8 @@ impl Responder {
             lacks_secret: peer.is_post_quantum() == Some(true) && !has_secret,
         };
         match asked.run.map(|run| peer.runs.take(run, evidence, now)) {
-            None | Some(Run::Same) => {}
-            Some(Run::New) => {
+            None | Some(Run::KeepsSessions) => {}
+            Some(Run::EndsSessions) => {
                 // The machine has restarted and lost its sessions. If it has not, there are two
                 // machines with the same keys, and the other one must not receive some of the
                 // packets.

@@ -14,7 +14,7 @@ use nat::{
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
-use wire::{NodeId, cbor};
+use wire::NodeId;
 
 /// First socket id for hard attempts.
 pub(crate) const PUNCH_FIRST: u16 = 64;
@@ -136,10 +136,7 @@ impl Puncher {
                     // permission.
                     let may_send = ttl.is_some() || peer.paths.may_punch(address.ip(), now);
                     let ping = context.directory.ping_to(&node, token);
-                    if may_send
-                        && let Some(bytes) =
-                            context.transport.seal_control(&node, &cbor::encode(&ping))
-                    {
+                    if may_send && let Some(bytes) = context.transport.seal_control(&node, &ping) {
                         context.transport.transmit_as(
                             kind_of(&ping),
                             Remote::Udp { socket, address },
