@@ -14,6 +14,9 @@ const FIRST_ANSWER: Duration = Duration::from_secs(15);
 /// Maximum time for a few pings over a working path, on a busy machine.
 const LATE_ANSWER: Duration = Duration::from_secs(5);
 
+/// Maximum time by which a reply follows a later one, for example on a slower path.
+const OVERTAKEN_ANSWER: Duration = Duration::from_secs(1);
+
 /// Maximum interruption of a path that counts as a result. A longer one is a failure.
 const RESUMES: Duration = Duration::from_secs(60);
 
@@ -30,6 +33,8 @@ pub struct Ping {
     pub at_s: Vec<f64>,
     /// The complete output of `ping`.
     pub text: String,
+    /// Later requests do not count as lost, because their replies may have been under way.
+    last_judged: u32,
 }
 
 impl Ping {
@@ -63,6 +68,7 @@ impl Ping {
             rtt_ms: text.lines().filter_map(rtt).collect(),
             at_s: text.lines().filter_map(replied_at).collect(),
             text: text.to_owned(),
+            last_judged: u32::MAX,
         }
     }
 
@@ -79,7 +85,7 @@ impl Ping {
     pub fn lost(&self) -> Vec<u32> {
         let answered = self.answered();
         let last = answered.last().copied().unwrap_or(0);
-        (1..=last)
+        (1..=last.min(self.last_judged))
             .filter(|number| !answered.contains(number))
             .collect()
     }
@@ -208,8 +214,21 @@ impl Machine {
 /// Stops a process from [`Machine::ping_on`] and returns its result.
 #[must_use]
 pub fn stop_ping(mut running: Process) -> Ping {
+    // A reply may have overtaken earlier ones, so wait for those.
+    let answered = Ping::so_far(&running.stdout()).answered();
+    let last_judged = answered.last().copied().unwrap_or(0);
+    let _ = running.wait_stdout(OVERTAKEN_ANSWER, |text| {
+        let lost = Ping::so_far(text).lost();
+        lost.iter()
+            .all(|number| *number > last_judged)
+            .then_some(())
+    });
+
     running.signal(Signal::INT);
-    Ping::parse(&running.done(Duration::from_secs(10)).stdout)
+    Ping {
+        last_judged,
+        ..Ping::parse(&running.done(Duration::from_secs(10)).stdout)
+    }
 }
 
 /// Sends a ping every 20 ms while `happens` runs. Returns how many seconds after its end a new ping
