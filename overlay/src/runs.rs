@@ -27,7 +27,8 @@ pub(crate) struct Runs {
 pub(crate) struct Evidence {
     /// Whether we have a working session with a machine that has its keys.
     pub(crate) has_session: bool,
-    /// Whether our session has a post-quantum secret, and the sender names none of ours.
+    /// Whether our sessions have had a post-quantum secret for a while, and the sender names none
+    /// of ours.
     pub(crate) lacks_secret: bool,
 }
 
@@ -43,16 +44,17 @@ pub(crate) enum Run {
 }
 
 impl Runs {
-    /// Processes the run number of an initiation.
-    pub(crate) fn take(&mut self, run: u32, evidence: Evidence, now: Instant) -> Run {
+    /// Judges the run number of an initiation. Unless it is a duplicate, it becomes the current one.
+    pub(crate) fn judge(&mut self, run: u32, evidence: Evidence, now: Instant) -> Run {
         if self.current == Some(run) {
             self.is_current_certain = true;
             return Run::KeepsSessions;
         }
 
+        let differs_from_sessions = self.is_current_certain || evidence.lacks_secret;
         if self.earlier.contains(&run) {
             self.duplicate = Some(now);
-            if evidence.has_session && (self.is_current_certain || evidence.lacks_secret) {
+            if evidence.has_session && differs_from_sessions {
                 return Run::Duplicate;
             }
         }
@@ -62,10 +64,9 @@ impl Runs {
             self.earlier.push_front(before);
         }
         self.earlier.truncate(RUNS_REMEMBERED);
+        self.is_current_certain = true;
 
-        // A missing secret alone ends no session: the initiation may be older than the secret.
-        let was_certain = std::mem::replace(&mut self.is_current_certain, true);
-        if was_certain {
+        if differs_from_sessions {
             Run::EndsSessions
         } else {
             Run::KeepsSessions
@@ -111,18 +112,18 @@ mod tests {
         let (clone, original, restarted) = (1, 2, 3);
         let now = any_instant();
         let mut runs = Runs::default();
-        runs.take(clone, DISCONNECTED, now);
-        runs.take(original, CONNECTED, now);
+        runs.judge(clone, DISCONNECTED, now);
+        runs.judge(original, CONNECTED, now);
         runs.handle_unknown_responder();
 
         let without_secret = Evidence {
             lacks_secret: true,
             ..CONNECTED
         };
-        assert_eq!(runs.take(clone, without_secret, now), Run::Duplicate);
+        assert_eq!(runs.judge(clone, without_secret, now), Run::Duplicate);
         assert_eq!(
-            runs.take(restarted, without_secret, now),
-            Run::KeepsSessions
+            runs.judge(restarted, without_secret, now),
+            Run::EndsSessions
         );
     }
 
@@ -131,29 +132,29 @@ mod tests {
         let now = any_instant();
         let mut runs = Runs::default();
         assert_eq!(
-            runs.take(0, CONNECTED, now),
+            runs.judge(0, CONNECTED, now),
             Run::KeepsSessions,
             "the first run must not count as a restart"
         );
         for run in 1..20 {
             assert_eq!(
                 [
-                    runs.take(run, CONNECTED, now),
-                    runs.take(run, CONNECTED, now)
+                    runs.judge(run, CONNECTED, now),
+                    runs.judge(run, CONNECTED, now)
                 ],
                 [Run::EndsSessions, Run::KeepsSessions]
             );
         }
         assert!(!runs.has_duplicate(now));
-        assert_eq!(runs.take(18, CONNECTED, now), Run::Duplicate);
+        assert_eq!(runs.judge(18, CONNECTED, now), Run::Duplicate);
         assert!(runs.has_duplicate(now));
         assert_eq!(
-            runs.take(19, CONNECTED, now),
+            runs.judge(19, CONNECTED, now),
             Run::KeepsSessions,
             "the run with the session must keep it"
         );
         assert_eq!(
-            runs.take(18, DISCONNECTED, now),
+            runs.judge(18, DISCONNECTED, now),
             Run::EndsSessions,
             "the other run must be accepted once the session is gone"
         );

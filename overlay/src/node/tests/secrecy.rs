@@ -184,7 +184,7 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
             has_session: false,
             lacks_secret: false,
         };
-        peer.unwrap().runs.take(run_of_clone, evidence, now);
+        peer.unwrap().runs.judge(run_of_clone, evidence, now);
 
         lab.lose = Box::new(|_| false);
         lost_in(&mut lab, 3 * KEM_GRACE);
@@ -207,13 +207,32 @@ fn a_returning_clone_takes_no_packet_from_a_machine_that_has_only_answered() {
     let remote = lab.machines[1].remote;
     lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
     lab.restart(1);
-    lost_in(&mut lab, 30 * SECOND);
+    lost_in(&mut lab, 45 * SECOND);
     assert!(is_secret(&lab, 0, 1));
 
     lab.machines[clone].is_up = true;
     lab.send(clone, 0, b"x");
     assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
     assert!(lab.problems(0).iter().any(|it| it.contains("same keys")));
+}
+
+#[test]
+fn a_refused_rekey_keeps_the_secret() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(SECOND);
+
+    // A clone has sent later timestamps, so the next initiation of each machine is stale.
+    for (at, other) in [(0, 1), (1, 0)] {
+        let node = lab.id(other);
+        let peers = &mut lab.machines[at].node.transport.peers;
+        peers.get_mut(&node).unwrap().highest_timestamp += 1 << 40;
+    }
+    let key_exchanges = |lab: &Lab| lab.sent.iter().filter(|it| is_ciphertext(it)).count();
+    let before = key_exchanges(&lab);
+
+    assert_eq!(lost_in(&mut lab, REKEY_AFTER + 10 * SECOND), 0);
+    assert!(is_secret(&lab, 0, 1));
+    assert_eq!(key_exchanges(&lab), before + 1, "one for the rekey");
 }
 
 #[test]

@@ -265,6 +265,9 @@ impl Initiator {
             peer.note_handshake_time(attempt.sent, now);
             if !is_post_quantum {
                 peer.runs.handle_unknown_responder();
+                if let Some((unused, _)) = attempt.hybrid {
+                    peer.secrecy.forget(unused);
+                }
             }
         }
 
@@ -484,9 +487,6 @@ pub(crate) fn read_response(
 
     // The responder has now proved its key, so its answer ends the attempt in any case.
     peer.epoch = Some(attempt.secret.epoch());
-    if !is_post_quantum && let Some((forgotten, _)) = attempt.hybrid {
-        peer.secrecy.forget(forgotten);
-    }
 
     let Ok(payload) = ResponsePayload::decode(&payload) else {
         sessions.indices.free(attempt.local_index);
