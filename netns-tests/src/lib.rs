@@ -98,7 +98,7 @@ pub use own_dht::OwnDht;
 pub use own_disk::OwnDisk;
 pub use own_etc::OwnEtc;
 pub use path::{PathKind, await_path, path_kind};
-pub use ping::{Ping, must_resume, ping, resumed_after_s, stop_ping};
+pub use ping::{Ping, must_resume, ping, resumed_after_s, stop_ping, stop_ping_at_once};
 pub use podman::Podman;
 pub use process::{Done, Process};
 pub use python::Python;

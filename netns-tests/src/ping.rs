@@ -80,7 +80,8 @@ impl Ping {
         Self::parse(&format!("{whole}\n0 packets transmitted, 0 received"))
     }
 
-    /// Requests without a reply, up to the last answered one. Valid for up to 65,536 requests.
+    /// Requests without a reply, up to the last one that was answered before [`stop_ping`]. Valid
+    /// for up to 65,536 requests.
     #[must_use]
     pub fn lost(&self) -> Vec<u32> {
         let answered = self.answered();
@@ -211,9 +212,10 @@ impl Machine {
     }
 }
 
-/// Stops a process from [`Machine::ping_on`] and returns its result.
+/// Stops a process from [`Machine::ping_on`] and returns its result. If replies are missing, it
+/// runs for another second.
 #[must_use]
-pub fn stop_ping(mut running: Process) -> Ping {
+pub fn stop_ping(running: Process) -> Ping {
     // A reply may have overtaken earlier ones, so wait for those.
     let answered = Ping::so_far(&running.stdout()).answered();
     let last_judged = answered.last().copied().unwrap_or(0);
@@ -224,11 +226,17 @@ pub fn stop_ping(mut running: Process) -> Ping {
             .then_some(())
     });
 
-    running.signal(Signal::INT);
     Ping {
         last_judged,
-        ..Ping::parse(&running.done(Duration::from_secs(10)).stdout)
+        ..stop_ping_at_once(running)
     }
+}
+
+/// Like [`stop_ping`], for a measurement that must not include the time after its load.
+#[must_use]
+pub fn stop_ping_at_once(mut running: Process) -> Ping {
+    running.signal(Signal::INT);
+    Ping::parse(&running.done(Duration::from_secs(10)).stdout)
 }
 
 /// Sends a ping every 20 ms while `happens` runs. Returns how many seconds after its end a new ping

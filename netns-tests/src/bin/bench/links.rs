@@ -9,7 +9,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use netns_tests::bench::{attempt, host, page};
-use netns_tests::{DEADLINE, Lab, LinkConditions, Machine, Wire, median, quantile, stop_ping};
+use netns_tests::{
+    DEADLINE, Lab, LinkConditions, Machine, Wire, median, quantile, stop_ping_at_once,
+};
 
 use crate::arguments::Arguments;
 use crate::iperf::Iperf;
@@ -235,7 +237,7 @@ fn run(scenario: &Scenario, peer: &Peer, seconds: u32) -> Figures {
     } else {
         stream(address).mbit_s()
     };
-    let pings = stop_ping(pings);
+    let pings = stop_ping_at_once(pings);
     Figures {
         rate,
         competitor_rate: competitor.map_or(0.0, Iperf::mbit_s),
@@ -270,7 +272,7 @@ fn add_paths(extra: Extra, [a, b]: &[Machine; 2], address: IpAddr) -> (Vec<Wire>
     }
     let pings = a.ping_on(address, PING_INTERVAL_MS);
     sleep(SETTLING);
-    let _unused = stop_ping(pings);
+    let _unused = stop_ping_at_once(pings);
     added
 }
 

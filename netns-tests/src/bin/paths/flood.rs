@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use netns_tests::bench::p50_p95;
-use netns_tests::{Guest, Lab, Machine, stop_ping};
+use netns_tests::{Guest, Lab, Machine, stop_ping_at_once};
 
 use super::PATIENCE;
 
@@ -40,7 +40,7 @@ pub(crate) fn measure(runs: usize) {
         std::thread::sleep(DURATION);
     }
     let [to_host, to_guest] = steady
-        .map(stop_ping)
+        .map(stop_ping_at_once)
         .map(|ping| format!("{} of {}", ping.lost().len(), ping.sent));
 
     println!(

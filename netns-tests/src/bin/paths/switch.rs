@@ -2,7 +2,9 @@
 //! fails silently.
 
 use netns_tests::bench::p50_p95;
-use netns_tests::{Internet, Machine, NatKind, PathKind, Ping, Router, await_path, stop_ping};
+use netns_tests::{
+    Internet, Machine, NatKind, PathKind, Ping, Router, await_path, stop_ping_at_once,
+};
 
 use super::{PATIENCE, home};
 
@@ -106,7 +108,7 @@ impl Pair {
             await_path(from, to, PATIENCE, |path| fits(path, !is_cut));
         }
         more();
-        stop_ping(running)
+        stop_ping_at_once(running)
     }
 }
 

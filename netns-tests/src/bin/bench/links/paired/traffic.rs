@@ -6,7 +6,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Lab, LinkConditions, Machine, Video, VideoQuality, median, peer, stop_ping,
+    DEADLINE, Lab, LinkConditions, Machine, Video, VideoQuality, median, peer, stop_ping_at_once,
 };
 
 use crate::iperf::Iperf;
@@ -205,7 +205,7 @@ impl Pair<'_> {
         Figures {
             rate: rates.iter().sum(),
             least_rate: rates.iter().copied().fold(f64::MAX, f64::min),
-            ping_p50_ms: median(&stop_ping(pings).rtt_ms),
+            ping_p50_ms: median(&stop_ping_at_once(pings).rtt_ms),
             ..Figures::default()
         }
     }
