@@ -27,8 +27,7 @@ pub(crate) struct Runs {
 pub(crate) struct Evidence {
     /// Whether we have a working session with a machine that has its keys.
     pub(crate) has_session: bool,
-    /// Whether our sessions have had a post-quantum secret for a while, and the sender names none
-    /// of ours.
+    /// Whether our session has a post-quantum secret, and the sender names none of ours.
     pub(crate) lacks_secret: bool,
 }
 
@@ -51,10 +50,9 @@ impl Runs {
             return Run::KeepsSessions;
         }
 
-        let differs_from_sessions = self.is_current_certain || evidence.lacks_secret;
         if self.earlier.contains(&run) {
             self.duplicate = Some(now);
-            if evidence.has_session && differs_from_sessions {
+            if evidence.has_session && (self.is_current_certain || evidence.lacks_secret) {
                 return Run::Duplicate;
             }
         }
@@ -64,9 +62,10 @@ impl Runs {
             self.earlier.push_front(before);
         }
         self.earlier.truncate(RUNS_REMEMBERED);
-        self.is_current_certain = true;
 
-        if differs_from_sessions {
+        // A missing secret alone ends no session: the initiation may be older than the secret.
+        let was_certain = std::mem::replace(&mut self.is_current_certain, true);
+        if was_certain {
             Run::EndsSessions
         } else {
             Run::KeepsSessions
@@ -123,7 +122,7 @@ mod tests {
         assert_eq!(runs.judge(clone, without_secret, now), Run::Duplicate);
         assert_eq!(
             runs.judge(restarted, without_secret, now),
-            Run::EndsSessions
+            Run::KeepsSessions
         );
     }
 

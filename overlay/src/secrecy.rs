@@ -9,7 +9,7 @@
 //! An attacker on the path can drop the exchange. It must gain nothing by that, so packets use a
 //! session without a secret only during one [`Grace`] for each peer.
 
-use crate::limits::{HANDSHAKE_LIFE, KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_GRACE, KEM_RETRY};
+use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_GRACE, KEM_RETRY};
 use crate::random::Random;
 use ml_kem::{
     Decapsulate, DecapsulationKey768, Encapsulate, EncapsulationKey768, KeyExport, TryKeyInit,
@@ -60,8 +60,6 @@ pub(crate) struct Secrecy {
     grace: Grace,
     /// Since when all sessions have lacked a secret.
     missing_since: Option<Instant>,
-    /// Since when all sessions have had one.
-    present_since: Option<Instant>,
 }
 
 impl Secrecy {
@@ -88,11 +86,9 @@ impl Secrecy {
     pub(crate) fn note_session(&mut self, is_post_quantum: bool, now: Instant) {
         if is_post_quantum {
             (self.grace, self.missing_since) = (Grace::Over, None);
-            self.present_since.get_or_insert(now);
             return;
         }
 
-        self.present_since = None;
         self.missing_since.get_or_insert(now);
         if let Grace::Unused = self.grace {
             self.grace = Grace::Until(now + KEM_GRACE);
@@ -120,13 +116,6 @@ impl Secrecy {
     pub(crate) fn is_overdue(&self, now: Instant) -> bool {
         self.missing_since
             .is_some_and(|since| now >= since + KEM_GRACE)
-    }
-
-    /// Whether the sessions have had a secret for so long that no initiation from before it can
-    /// still arrive.
-    pub(crate) fn is_established(&self, now: Instant) -> bool {
-        self.present_since
-            .is_some_and(|since| now >= since + HANDSHAKE_LIFE)
     }
 
     /// When to send our key next, if an exchange may start at `begin`. `None` after the last

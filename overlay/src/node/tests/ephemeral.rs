@@ -372,7 +372,7 @@ fn state_does_not_grow_with_the_number_of_joins() {
 
 mod long {
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn state_does_not_grow_in_a_thousand_joins() {
         super::assert_state_is_bounded(1000);
     }

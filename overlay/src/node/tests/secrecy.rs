@@ -207,7 +207,7 @@ fn a_returning_clone_takes_no_packet_from_a_machine_that_has_only_answered() {
     let remote = lab.machines[1].remote;
     lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
     lab.restart(1);
-    lost_in(&mut lab, 45 * SECOND);
+    lost_in(&mut lab, 30 * SECOND);
     assert!(is_secret(&lab, 0, 1));
 
     lab.machines[clone].is_up = true;

@@ -282,7 +282,7 @@ impl Responder {
         let has_secret = asked.secret.is_some_and(|id| peer.secrecy.has(id));
         let evidence = Evidence {
             has_session,
-            lacks_secret: peer.secrecy.is_established(now) && !has_secret,
+            lacks_secret: peer.is_post_quantum() == Some(true) && !has_secret,
         };
         match asked.run.map(|run| peer.runs.judge(run, evidence, now)) {
             None | Some(Run::KeepsSessions) => {}
