@@ -30,6 +30,11 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       command: cargo xtask test lint hub nsm share work long
+  long-sim:
+    needs: version
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: cargo xtask test long-sim
   seeds:
     needs: version
     uses: ./.github/workflows/debian.yml
@@ -44,7 +49,7 @@ jobs:
 
   # Only this job has the key and may write. It compiles only xtask, which has no dependencies.
   publish:
-    needs: [advisories, test, long, seeds, build]
+    needs: [advisories, test, long, long-sim, seeds, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release

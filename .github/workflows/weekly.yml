@@ -19,6 +19,10 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       command: cargo xtask test long
+  long-sim:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: cargo xtask test long-sim
   seeds:
     uses: ./.github/workflows/debian.yml
     with:

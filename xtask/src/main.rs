@@ -29,7 +29,9 @@ Usage: cargo xtask COMMAND
                      lint: formatting, licences, clippy, documentation and links; with
                      `--if-changed`, clippy and rustdoc only after a change since they passed;
                      quick: compiles everything, and tests the packages that you have changed;
-                     long: the slow tests, for releases;
+                     mixed: networks with the programs of the oldest supported version;
+                     long: the slow tests of real programs, for releases;
+                     long-sim: the slow simulations, for releases;
                      seeds: thousands of simulated networks with random faults, for releases;
                      platforms: builds for other systems, tested in emulators and containers;
                      soak: eight nodes for two hours, with several admins and with faults

@@ -5,8 +5,8 @@
 //!    schedules them.
 //! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute,
 //!    so load cannot fail them.
-//! 4. Tests mixed networks if a format has changed, and runs `long`, `seeds`, `platforms` and
-//!    `soak` on request.
+//! 4. Runs `mixed` on request or if a format has changed, and `long`, `long-sim`, `seeds`,
+//!    `platforms` and `soak` on request.
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed
 //! tests.
@@ -37,6 +37,8 @@ use summary::Summary;
 const SEEDS: &str = "3000";
 /// Selects the tests of `long` that need root.
 const IN_NAMESPACES: &str = "package(/-netns-tests$/)";
+/// Selects its other tests, which build packages.
+const OF_PACKAGES: &str = "package(xtask)";
 
 /// Runs the named groups, or all tests of the VPN.
 ///
@@ -179,11 +181,20 @@ fn run_tests(
     {
         summary.fail("fingerprints", &failure);
     }
-    if selection.has_all_of(Group::Netns) {
-        mixed_networks(nextest, root, summary);
+    if selection.has(Group::Mixed) {
+        mixed_networks(selection, nextest, root, summary);
+    } else if selection.has_all_of(Group::Netns) && formats::has_changed() {
+        println!(
+            "\nA format may have changed: testing networks with the oldest supported version."
+        );
+        mixed_networks(selection, nextest, root, summary);
     }
     if selection.has(Group::Long) {
         long(nextest, root, summary);
+    }
+    if selection.has(Group::LongSim) {
+        let filter = format!("not ({IN_NAMESPACES} | {OF_PACKAGES})");
+        summary.nextest("long-sim", nextest.command("long", Some(&filter), None));
     }
     if selection.has(Group::Seeds) {
         let mut seeds = nextest.command("seeds", None, None);
@@ -237,26 +248,29 @@ fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     summary
 }
 
-/// Runs the tests of mixed networks if a format has changed since they last passed.
-fn mixed_networks(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
+/// Runs the tests of mixed networks, and records with which formats they have passed.
+fn mixed_networks(
+    selection: &Selection<'_>,
+    nextest: &Nextest<'_>,
+    root: Option<Privilege>,
+    summary: &mut Summary,
+) {
     const STEP: &str = "mixed networks";
-    let Some(fingerprint) = formats::untested() else {
-        return;
-    };
-    println!("\nA format may have changed: testing networks with the oldest supported version.");
+    let fingerprint = formats::fingerprint();
     if let Err(failure) = formats::build_oldest() {
         return summary.fail(STEP, &failure);
     }
     // The test of the changelog boots three machines with workloads, which takes too long for CI.
     let filter = format!("binary({}) & not test(changelog::)", formats::PROGRAM);
     if summary.nextest(STEP, nextest.command("long", Some(&filter), root))
-        && let Err(failure) = fingerprint.save()
+        && selection.filters.is_empty()
+        && let Some(Err(failure)) = fingerprint.as_ref().map(Fingerprint::save)
     {
         summary.fail(STEP, &failure);
     }
 }
 
-/// Runs the tests in modules called `long`.
+/// Runs the tests of real programs in modules called `long`.
 fn long(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
     if let Err(failure) = formats::build_oldest() {
         summary.fail("the oldest version", &failure);
@@ -265,6 +279,6 @@ fn long(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
         "long netns",
         nextest.command("long", Some(IN_NAMESPACES), root),
     );
-    let simulated = nextest.command("long", Some(&format!("not {IN_NAMESPACES}")), None);
-    summary.nextest("long sim", simulated);
+    let packages = nextest.command("long", Some(OF_PACKAGES), None);
+    summary.nextest("long packages", packages);
 }

@@ -108,7 +108,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn an_idle_node_among_busy_machines_sends_little() {
         let mut world = network(&[(Kind::Open, 60)]);
         world.network.conditions.jitter = BUSY;
@@ -117,7 +117,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn an_idle_node_in_a_large_network_sends_little() {
         let kinds = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Open);
         let homes: Vec<_> = [(Kind::Open, 8)]

@@ -190,7 +190,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn many_nodes_reconnect_within_half_a_minute() {
         let mut world = World::new(200);
         let nodes = nodes();

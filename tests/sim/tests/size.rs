@@ -67,7 +67,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn five_hundred_machines_join_with_one_invite_at_the_same_moment() {
         all_join_at_once(500);
     }

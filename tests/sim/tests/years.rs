@@ -64,7 +64,7 @@ fn in_a_hundred_days_with_five_changes_a_day_only_the_ledger_grows() {
 
 mod long {
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn in_a_year_with_a_hundred_changes_a_day_only_the_ledger_grows() {
         super::only_the_ledger_grows(365, 100);
     }

@@ -65,10 +65,15 @@ pub(super) fn build_oldest() -> Result<(), Failure> {
     .current_dir(folder))
 }
 
-/// Returns the fingerprint of the files that define formats, if the tests of mixed networks have
-/// not passed with it. Outside a git checkout, there is neither a change nor an oldest version.
-pub(super) fn untested() -> Option<Fingerprint> {
-    Fingerprint::of(TESTED, Detail::Code, defines_format).filter(|it| !it.has_passed())
+/// Returns the fingerprint of the files that define formats; `None` outside a git checkout.
+pub(super) fn fingerprint() -> Option<Fingerprint> {
+    Fingerprint::of(TESTED, Detail::Code, defines_format)
+}
+
+/// Whether the tests of mixed networks have not passed with the present formats. Outside a git
+/// checkout, there is neither a change nor an oldest version.
+pub(super) fn has_changed() -> bool {
+    fingerprint().is_some_and(|it| !it.has_passed())
 }
 
 fn handwritten() -> impl Iterator<Item = &'static str> {

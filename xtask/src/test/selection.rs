@@ -10,19 +10,23 @@ pub(super) enum Group {
     Unit,
     Sim,
     Netns,
+    Mixed,
     Long,
+    LongSim,
     Seeds,
     Platforms,
     Soak,
     Quick,
 }
 
-const GROUPS: [(&str, Group); 9] = [
+const GROUPS: [(&str, Group); 11] = [
     ("lint", Group::Lint),
     ("unit", Group::Unit),
     ("sim", Group::Sim),
     ("netns", Group::Netns),
+    ("mixed", Group::Mixed),
     ("long", Group::Long),
+    ("long-sim", Group::LongSim),
     ("seeds", Group::Seeds),
     ("platforms", Group::Platforms),
     ("soak", Group::Soak),
@@ -107,6 +111,7 @@ impl<'a> Selection<'a> {
     pub(super) fn needs_root(&self) -> bool {
         !self.add_ons.is_empty()
             || self.has(Group::Netns)
+            || self.has(Group::Mixed)
             || self.has(Group::Long)
             || self.has(Group::Platforms)
             || self.has(Group::Soak)
@@ -117,6 +122,7 @@ impl<'a> Selection<'a> {
             || !self.unchanged.is_empty()
             || self.has(Group::Unit)
             || self.has(Group::Sim)
+            || self.has(Group::LongSim)
             || self.has(Group::Seeds)
     }
 

@@ -54,7 +54,7 @@ fn five_thousand_members_stay_connected_and_quiet_under_churn() {
 
 mod long {
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn a_hundred_thousand_members_stay_connected_and_quiet_under_churn() {
         super::stays_connected_and_quiet(100_000, 8, 12, 1500);
     }

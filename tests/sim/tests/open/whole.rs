@@ -154,7 +154,7 @@ fn a_hundred_members_join_stay_connected_and_reach_a_service() {
 
 mod long {
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn two_thousand_members_join_stay_connected_and_reach_a_service() {
         super::all_join_stay_connected_and_reach_a_service(2000);
     }

@@ -155,7 +155,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn names_of_surviving_nodes_are_found_after_a_third_fail() {
         let mut world = crowded(12);
         let is_dead = |machine: &usize| machine % 3 == 1;
@@ -185,7 +185,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn conflicting_claims_converge_after_a_partition() {
         let mut world = crowded(13);
         for round in 0..3 {
@@ -238,7 +238,7 @@ mod long {
     }
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn after_a_power_cut_everything_is_found_again() {
         let mut world = crowded(14);
         (0..MACHINES).for_each(|machine| world.stop(machine));

@@ -392,7 +392,7 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn two_thousand_live_members_connect_by_name_and_pay_at_most_twice_as_much_as_a_hundred() {
         let [small, large] = [100, 2000].map(|size| {
             let mut company = Company::new(size);

@@ -23,7 +23,7 @@ fn the_guarantees_hold_under_random_faults() {
 
 mod long {
     #[test]
-    #[ignore = "slow: `cargo xtask test long` runs it"]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
     fn the_guarantees_hold_for_thousands_of_seeds() {
         super::run(60..3000);
     }
