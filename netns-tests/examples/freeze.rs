@@ -95,7 +95,7 @@ fn main() {
     stranger.await_ping(open.v4.into(), DEADLINE);
 
     freeze_host(&internet, &Path::new(&folder).join("host"));
-    facts["company"] = freeze_company(&internet, &Path::new(&folder).join("company"));
+    freeze_company(&internet, &Path::new(&folder).join("company"), &mut facts);
 
     facts["invite"] = admin.invite(&["--tag", "staff"]).into();
     facts["recovery"] = admin.json(&["recovery", "create"])["keys"][0]["line"].take();
@@ -315,12 +315,12 @@ fn freeze_host(internet: &Internet, to: &Path) {
 }
 
 /// Creates a network with users, groups and single sign-on, and copies the state of its admin.
-/// Returns the answers to [`COMPANY_QUERIES`].
-fn freeze_company(internet: &Internet, to: &Path) -> Value {
+/// The fact `company` has the answers to [`COMPANY_QUERIES`].
+fn freeze_company(internet: &Internet, to: &Path, facts: &mut Value) {
     let [admin, server, laptop, desk] =
         ["company", "provider", "ana-laptop", "bob-desk"].map(|name| internet.public(name));
     let run = |line: &str| admin.json(&words(line));
-    admin.up();
+    facts["nodes"]["company"] = describe(&admin.up());
     run("tag company server");
     run("dns add printer A 192.168.9.20");
 
@@ -347,10 +347,9 @@ fn freeze_company(internet: &Internet, to: &Path) -> Value {
     ));
     set_policy(&admin, COMPANY_POLICY);
 
-    let answers = COMPANY_QUERIES.map(|line| (line, run(line)));
+    facts["company"] = Value::from_iter(COMPANY_QUERIES.map(|line| (line, run(line))));
     admin.stop();
     copy(&admin.state_dir(), to);
-    Value::from_iter(answers)
 }
 
 fn set_policy(admin: &Machine, text: &str) {
