@@ -5,6 +5,7 @@ use hopmesh::engine::Driver;
 use platform::clock;
 use policy::dns::{Change, DnsError, DomainName, Value};
 use tonic::{Request, Response};
+use wire::Revision;
 
 use super::Reply;
 use super::convert::{invalid, notices, status, texts};
@@ -120,7 +121,7 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     let views = driver.with_host(|host, node, _| host.dns_entries(node));
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
-        ignored_by: texts(driver.node.access().machines_without_dns_entries()),
+        ignored_by: texts(driver.node.peering().machines_before(Revision::SIXTH)),
         ..<_>::default()
     }
 }

@@ -5,8 +5,8 @@ use crate::node::AccessQueries;
 use crate::node::CommandError;
 use policy::dns::{Change, DnsError, Server, Value};
 use std::time::Instant;
+use wire::Name;
 use wire::policy::PolicyFiles;
-use wire::{Name, Revision};
 
 impl AccessCommands<'_> {
     /// Signs and publishes a version of the policy with other files, unless they are the same.
@@ -82,16 +82,6 @@ impl AccessCommands<'_> {
 }
 
 impl AccessQueries<'_> {
-    /// The invited members that run an older version, which ignores DNS entries.
-    #[must_use]
-    pub fn machines_without_dns_entries(self) -> Vec<Name> {
-        let machines = self.machine_policies().into_iter();
-        machines
-            .filter(|machine| machine.revision < Some(Revision::SIXTH))
-            .map(|machine| machine.name)
-            .collect()
-    }
-
     /// Checks that a server is in the mesh. A machine is stored by its name, which stays when its
     /// address or keys change.
     fn name_server(self, server: &Server) -> Result<Server, CommandError> {

@@ -41,21 +41,15 @@ impl PeeringCommands<'_> {
 }
 
 impl PeeringQueries<'_> {
-    /// The invited members that are not known to support a revision, ordered by name.
+    /// The invited members that are known not to support a revision, ordered by name. The revision
+    /// of a machine that is off may be unknown.
     #[must_use]
     pub fn machines_before(self, revision: Revision) -> Vec<Name> {
-        // All members of a large network read the ledger, and a leaf lacks their reports.
-        if revision <= Revision::NINTH && self.node.members().is_large() {
-            return vec![];
-        }
-        let older = self
-            .node
-            .members()
-            .invited()
-            .filter(|claims| self.node.presence().revision_of(&claims.node) < Some(revision));
-        let mut names: Vec<Name> = older.map(|claims| claims.name.clone()).collect();
-        names.sort();
-        names
+        let machines = self.node.access().machine_policies().into_iter();
+        machines
+            .filter(|machine| machine.revision.is_some_and(|highest| highest < revision))
+            .map(|machine| machine.name)
+            .collect()
     }
 
     /// The revisions of a peer, if we know that none of them can read our credential.

@@ -272,9 +272,24 @@ fn machines_that_ignore_dns_entries_are_named() {
     lab.restart(1);
     lab.run(SETTLE);
     assert_eq!(
-        lab.machines[0].node.access().machines_without_dns_entries(),
+        lab.machines[0]
+            .node
+            .peering()
+            .machines_before(Revision::SIXTH),
         [name("b")]
     );
+}
+
+#[test]
+fn a_machine_that_is_off_is_not_called_old_after_a_restart() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(SETTLE);
+    lab.machines[1].is_up = false;
+    lab.restart(0);
+    lab.run(SETTLE);
+
+    let peering = lab.machines[0].node.peering();
+    assert_eq!(peering.machines_before(Revision::CURRENT), []);
 }
 
 #[test]
