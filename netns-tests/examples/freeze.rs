@@ -369,12 +369,13 @@ fn retry(machine: &Machine, arguments: &[&str]) -> Value {
     })
 }
 
-/// Copies the regular files below a folder, except those that only describe running processes.
+/// Copies the regular files below a folder, except those that only describe running processes or
+/// reserve space on the disk.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("the test's folder must be writable");
     for entry in fs::read_dir(from).expect("the machine has state").flatten() {
         let path = entry.path();
-        if ["lock", "hopmesh-wire"]
+        if ["lock", "hopmesh-wire", "reserve", "reserve-ledger"]
             .iter()
             .any(|end| path.to_string_lossy().ends_with(end))
         {

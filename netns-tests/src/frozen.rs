@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
@@ -16,15 +17,19 @@ pub const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compati
 pub const VERSION_0_1: &str = "3b3775b";
 /// The folder of version 0.2.0, the oldest supported version.
 pub const VERSION_0_2: &str = "34f3ec42";
+/// The folder of version 0.3.0.
+pub const VERSION_0_3: &str = "501e15c3";
+/// The folders of all versions.
+pub const VERSIONS: [&str; 3] = [VERSION_0_1, VERSION_0_2, VERSION_0_3];
 /// In the order in which `freeze` created them, which gives them the same addresses.
-const MACHINES: [&str; 10] = [
+const MACHINES: [&str; 13] = [
     "admin", "member", "gateway", "laptop", "revoked", "phone", "friend", "founder", "stranger",
-    "host",
+    "host", "host2", "host3", "company",
 ];
 
 /// The machines with their state. No node runs yet.
 pub struct Frozen {
-    machines: [Machine; 10],
+    machines: [Machine; MACHINES.len()],
     /// The output of the old binaries.
     pub facts: Value,
     _internet: Internet,
@@ -37,6 +42,7 @@ impl Frozen {
     /// If the samples are missing.
     #[must_use]
     pub fn restore(version: &str) -> Self {
+        println!("restoring the samples of {version}");
         let facts = fs::read_to_string(format!("{SAMPLES}/{version}/facts.json"))
             .expect("the samples exist");
         let facts: Value = facts.parse().expect("the facts are JSON");
@@ -51,8 +57,10 @@ impl Frozen {
             let clock = OwnClock::new(machine);
             clock.set(&format!("{offset_s:+}"));
             machine.install(&clock.wrap(), &hopmesh());
-            if machine.name() != "phone" {
-                copy_state(&format!("{version}/{}", machine.name()), machine);
+
+            let sample = format!("{version}/{}", machine.name());
+            if Path::new(SAMPLES).join(&sample).exists() {
+                copy_state(&sample, machine);
             }
         }
         Self {

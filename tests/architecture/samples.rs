@@ -8,7 +8,11 @@ use crate::{assert_none, files_below, root, text};
 
 /// The lists of checksums, each with its own checksum. Add a line for a new version; never change
 /// one.
-const LISTS: [(&str, &str); 3] = [
+const LISTS: [(&str, &str); 4] = [
+    (
+        "tests/compatibility/501e15c3.sha256",
+        "3c95c215236c30418f58ebba4247ec2c8ed4d1758c5ff5dad89748d238c1e971",
+    ),
     (
         "tests/compatibility/34f3ec42.sha256",
         "697f8f2ff4c91c5e787bf6080d3318d25216b1b3fdd1911b9d327028f666a4ce",
@@ -71,7 +75,7 @@ fn frozen_samples_are_unchanged() {
 #[test]
 fn the_protocol_keeps_the_frozen_test_vectors() {
     let document = text(&root().join("wire/PROTOCOL.md"));
-    let vectors = ["3b3775b", "34f3ec42"]
+    let vectors = ["3b3775b", "34f3ec42", "501e15c3"]
         .map(|commit| text(&root().join(PARENT).join(commit).join("vectors.md")))
         .concat();
     let (_, examples) = document

@@ -1,7 +1,8 @@
 //! The binaries under test start with the frozen state of earlier versions, and keep its meaning.
 
-use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2, copy_state};
-use netns_tests::{DEADLINE, Echo, Guest, Lab, Machine, await_output, peer, ping};
+use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2, VERSION_0_3, copy_state};
+use netns_tests::{DEADLINE, Echo, Guest, Lab, Machine, await_output, peer, ping, words};
+use serde_json::Value;
 
 use crate::{await_denied, await_name, await_open};
 
@@ -16,6 +17,11 @@ fn a_network_of_version_0_1_keeps_its_members_rules_routes_and_guests() {
 #[test]
 fn a_network_of_version_0_2_keeps_its_members_rules_routes_and_guests() {
     check_private_network(VERSION_0_2);
+}
+
+#[test]
+fn a_network_of_version_0_3_keeps_its_members_rules_routes_and_guests() {
+    check_private_network(VERSION_0_3);
 }
 
 fn check_private_network(version: &str) {
@@ -90,6 +96,11 @@ fn an_open_network_of_version_0_2_keeps_its_members_and_its_link() {
     check_open_network(VERSION_0_2);
 }
 
+#[test]
+fn an_open_network_of_version_0_3_keeps_its_members_and_its_link() {
+    check_open_network(VERSION_0_3);
+}
+
 fn check_open_network(version: &str) {
     let frozen = Frozen::restore(version);
     let [founder, stranger] = ["founder", "stranger"].map(|name| frozen.start(name));
@@ -99,6 +110,36 @@ fn check_open_network(version: &str) {
     for machine in [stranger, newcomer] {
         await_open(machine, frozen.address("founder"), PORTS[0]);
         await_denied(machine, frozen.address("founder"), PORTS[1]);
+    }
+}
+
+#[test]
+fn a_company_of_version_0_3_keeps_its_users_groups_and_single_sign_on() {
+    let frozen = Frozen::restore(VERSION_0_3);
+    let admin = frozen.start("company");
+
+    for (command, answer) in frozen.facts["company"].as_object().unwrap() {
+        assert_repeats(&admin.json(&words(command)), answer, command);
+    }
+}
+
+/// Compares an answer with a frozen one. It may have new fields.
+fn assert_repeats(answer: &Value, frozen: &Value, path: &str) {
+    // These depend on the time, and on the machine's addresses.
+    let varies = |name: &str| ["login_left_s", "link"].contains(&name);
+
+    match (answer, frozen) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (name, field) in fields.iter().filter(|(name, _)| !varies(name)) {
+                assert_repeats(&answer[name], field, &format!("{path}: {name}"));
+            }
+        }
+        (Value::Array(items), Value::Array(frozen)) if items.len() == frozen.len() => {
+            for (item, frozen) in items.iter().zip(frozen) {
+                assert_repeats(item, frozen, path);
+            }
+        }
+        _ => assert_eq!(answer, frozen, "{path}"),
     }
 }
 

@@ -1,17 +1,12 @@
-//! The add-on starts with the frozen state of old versions, and keeps its meaning.
+//! The add-on starts with the frozen state of every version, and keeps its meaning.
 
 use hub_netns_tests::Hub;
-use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2};
+use netns_tests::frozen::{Frozen, VERSIONS};
 use netns_tests::{await_output, words};
 
 #[test]
-fn retained_messages_sessions_and_tokens_of_version_0_1_stay_valid() {
-    check_state(VERSION_0_1);
-}
-
-#[test]
-fn retained_messages_sessions_and_tokens_of_version_0_2_stay_valid() {
-    check_state(VERSION_0_2);
+fn retained_messages_sessions_and_tokens_of_every_version_stay_valid() {
+    VERSIONS.into_iter().for_each(check_state);
 }
 
 fn check_state(version: &str) {

@@ -1,14 +1,18 @@
-//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
+//! The add-on starts with the frozen state of every version, and keeps its meaning.
 
 use std::fs;
 
-use netns_tests::frozen::{Frozen, SAMPLES, VERSION_0_1};
+use netns_tests::frozen::{Frozen, SAMPLES, VERSIONS};
 use netns_tests::{AddOn, words};
 use nsm_netns_tests::Nsm;
 
 #[test]
-fn leases_and_keys_of_version_0_1_stay_valid() {
-    let frozen = Frozen::restore(VERSION_0_1);
+fn leases_and_keys_of_every_version_stay_valid() {
+    VERSIONS.into_iter().for_each(check_state);
+}
+
+fn check_state(version: &str) {
+    let frozen = Frozen::restore(version);
     let member = frozen.start("member");
 
     let start = |line: &str| AddOn::start(member, &[], &words(line));
@@ -26,7 +30,7 @@ fn leases_and_keys_of_version_0_1_stay_valid() {
         "{addresses}"
     );
     for key in ["authority", "jwt", "manager"] {
-        let old = fs::read(format!("{SAMPLES}/{VERSION_0_1}/member/nsm/keys/{key}")).unwrap();
+        let old = fs::read(format!("{SAMPLES}/{version}/member/nsm/keys/{key}")).unwrap();
         assert_eq!(
             fs::read(member.state_dir().join("nsm/keys").join(key)).unwrap(),
             old,

@@ -1,13 +1,17 @@
-//! The add-on starts with the frozen state of version 0.1, and keeps its meaning.
+//! The add-on starts with the frozen state of every version, and keeps its meaning.
 
-use netns_tests::frozen::{Frozen, VERSION_0_1};
+use netns_tests::frozen::{Frozen, VERSIONS};
 use netns_tests::{DEADLINE, Echo, wait_until, words};
 use share_netns_tests::open_without_dht;
 use share_netns_tests::{Share, Visitor, https};
 
 #[test]
-fn links_of_version_0_1_stay_valid() {
-    let frozen = Frozen::restore(VERSION_0_1);
+fn links_of_every_version_stay_valid() {
+    VERSIONS.into_iter().for_each(check_state);
+}
+
+fn check_state(version: &str) {
+    let frozen = Frozen::restore(version);
     let member = frozen.start("member");
 
     let (_agent, _echo) = (Share::start(member, &[], &[]), Echo::start(member, 8000));
