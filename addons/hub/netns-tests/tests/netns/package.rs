@@ -96,11 +96,10 @@ fn the_hub_outlives_the_node_and_knows_local_users(machine: &Booted) {
 
 /// Another user could take a port that is closed for a moment.
 fn the_ports_stay_open_during_a_restart(machine: &Booted) {
-    // The inodes of the listeners at 127.0.0.1:1883 and 127.0.0.1:8099.
-    let sockets = || {
-        machine
-            .shell("awk '$2 ~ /^0100007F:(075B|1FA3)/ && $4 == \"0A\" { print $10 }' /proc/net/tcp")
-    };
+    // The inodes of the listeners at 127.0.0.1:1883 and 127.0.0.1:8099. The file is no snapshot: it
+    // can repeat a line if a socket opens while it is read.
+    let inodes = r#"awk '$2 ~ /^0100007F:(075B|1FA3)/ && $4 == "0A" { print $10 }' /proc/net/tcp"#;
+    let sockets = || machine.shell(&format!("{inodes} | sort --unique"));
     let before = sockets();
     assert_eq!(before.lines().count(), 2);
     machine.shell("systemctl restart hopmesh-hub@home");
