@@ -96,8 +96,16 @@ impl AccessQueries<'_> {
     pub fn policy_warnings(self, files: &PolicyFiles, document: &Document) -> Vec<Warning> {
         let needed = document.revision();
         let has_rego = !files::rego(files).is_empty();
+
+        // A machine that is off may have no known revision, but its credential sets a lower bound.
+        let old_machines = self.node.old_machines();
+        let revision_of = |machine: &MachinePolicy| match machine.revision {
+            Some(revision) => revision,
+            None if old_machines.contains(&machine.name) => Revision::OLDEST_SUPPORTED,
+            None => Revision::NINTH,
+        };
         let obstacle = |machine: &MachinePolicy| {
-            let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            let revision = revision_of(machine);
             match &machine.report {
                 _ if revision < Kind::Policy.revision() => Some(PolicyObstacle::NoPolicies),
                 _ if revision < needed => Some(PolicyObstacle::UnknownRules),
@@ -120,7 +128,7 @@ impl AccessQueries<'_> {
 
         let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
         for machine in self.machine_policies() {
-            let revision = machine.revision.unwrap_or(Revision::OLDEST_SUPPORTED);
+            let revision = revision_of(&machine);
             // These versions can read the rules, but do not fully protect privileged grants and
             // the names of services.
             let is_lenient = (needed..Revision::FIFTH).contains(&revision);

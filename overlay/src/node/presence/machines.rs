@@ -230,6 +230,7 @@ impl PresenceQueries<'_> {
     fn node_details(self, claims: &Claims, guests: Vec<Name>, now: Instant) -> MachineDetails {
         let node = claims.node;
         let signer = self.node.members().admitter_of(&node);
+        let revision = self.node.access().machine_policy(claims).revision;
         let mut claims = Box::new(claims.clone());
         claims
             .former_name
@@ -239,7 +240,7 @@ impl PresenceQueries<'_> {
             signer: signer.map(|admin| self.node.name_of(&admin)),
             report: self.machine_report_of(node),
             has_root_key: self.holds_root_key(&node),
-            revision: self.revision_of(&node),
+            revision,
             guests,
         }
     }

@@ -85,6 +85,13 @@ fn the_system_and_the_last_sighting_survive_a_restart() {
     assert!(
         matches!(machine(&lab, 0, "b").details, MachineDetails::Node { report: Some(it), .. } if it == report)
     );
+
+    // The report shows only that the revision is at least the sixth.
+    let details = machine(&lab, 0, "b").details;
+    assert!(matches!(
+        details,
+        MachineDetails::Node { revision: None, .. }
+    ));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::lab::Lab;
 use super::policy::{only, publish};
 use policy::{Document, files};
+use problem::{PolicyObstacle, Warning};
 use std::time::Duration;
 use wire::{ChunkId, Revision, Revisions};
 
@@ -111,4 +112,26 @@ fn nodes_that_would_not_apply_a_policy_are_named() {
         rego.contains("on e was built without Rego") && rego.contains("on c, d does not report"),
         "{rego}"
     );
+}
+
+#[test]
+fn a_machine_that_is_off_is_named_only_if_its_credential_is_old() {
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'user:ada'\nto = 'node:b'";
+    let files = files::with(&Default::default(), files::RULES, rules);
+    let document = Document::parse(rules).unwrap();
+    let unknown_rules = Warning::PolicyNotApplied {
+        machines: vec!["b".to_owned()],
+        cause: PolicyObstacle::UnknownRules,
+    };
+
+    let is_named = |mut lab: Lab| {
+        lab.machines[1].is_up = false;
+        lab.restart(0);
+        lab.run(5 * SECOND);
+        let access = lab.machines[0].node.access();
+        let warnings = access.policy_warnings(&files, &document);
+        warnings.contains(&unknown_rules)
+    };
+    assert!(is_named(Lab::with_one_old(&["b"], 1)));
+    assert!(!is_named(Lab::with(&["b"])));
 }
