@@ -30,9 +30,10 @@ fn check_state(version: &str) {
         "{addresses}"
     );
     for key in ["authority", "jwt", "manager"] {
-        let old = fs::read(format!("{SAMPLES}/{version}/member/nsm/keys/{key}")).unwrap();
+        let old = fs::read(format!("{SAMPLES}/{version}/member/nsm/keys/{key}"))
+            .expect("the sample has this key");
         assert_eq!(
-            fs::read(member.state_dir().join("nsm/keys").join(key)).unwrap(),
+            fs::read(member.state_dir().join("nsm/keys").join(key)).expect("the key is kept"),
             old,
             "{key}"
         );

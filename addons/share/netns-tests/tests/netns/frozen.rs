@@ -29,7 +29,8 @@ fn check_state(version: &str) {
     Visitor::adopt(friend, open_without_dht(friend, frozen.text("share_link"))).must_echo();
 
     let _server = member.start(&["/usr/bin/python3", "-c", https::SERVICE, "8080"]);
-    let (gateway, url) = (member.underlay4().unwrap(), frozen.text("share_url"));
+    let gateway = member.underlay4().expect("the member has an IPv4 address");
+    let url = frozen.text("share_url");
     let curl = format!(
         "curl -sL --insecure --noproxy * --connect-to ::{gateway}: -b /dev/null -d x {url}"
     );

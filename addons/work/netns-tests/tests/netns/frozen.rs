@@ -14,7 +14,8 @@ fn check_state(version: &str) {
 
     let _agent = AddOn::start(member, &[], &words("work agent"));
     let listed = await_output(member, "work list", "site");
-    assert_eq!(listed["workloads"].as_array().unwrap().len(), 1, "{listed}");
+    let count = listed["workloads"].as_array().map(Vec::len);
+    assert_eq!(count, Some(1), "{listed}");
     let site = &listed["workloads"][0];
     assert!(
         site["author"] == "member" && site["replicas"] == 2,
@@ -25,12 +26,9 @@ fn check_state(version: &str) {
         .text("kubeconfig")
         .lines()
         .find(|line| line.contains("server:"))
-        .unwrap();
-    await_output(
-        member,
-        "work kubeconfig",
-        secret.rsplit('/').next().unwrap(),
-    );
+        .and_then(|line| line.rsplit('/').next())
+        .expect("the sample names its server");
+    await_output(member, "work kubeconfig", secret);
 
     // An agent with an offer needs systemd, so unit tests of `work` read the files of this one.
     let host = frozen.machine("host");
