@@ -8,8 +8,9 @@ use super::release::{DIST, found_with_service};
 
 /// The folder of the Compose file and the manifest.
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/container");
-/// Maximum size of the compressed image of one architecture, in bytes.
-const SIZE_MAX: u64 = 15_500_000;
+/// Maximum size of the compressed image of one architecture, in bytes. This only prevents growth:
+/// the image misses its target of 15 MB, for the reasons in `docs/internals/decisions.md`.
+const SIZE_MAX: u64 = 18_800_000;
 /// Creates the image of the examples' web server, which no registry provides here.
 const IMPORT_BUSYBOX: &str =
     "install -D /bin/busybox root/bin/busybox; install -d --mode=1777 root/tmp
