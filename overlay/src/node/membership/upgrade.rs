@@ -211,7 +211,8 @@ impl Membership {
         self.forget_records(obsolete.map(Record::key).collect());
     }
 
-    /// The invited members that are not known to follow the ledger.
+    /// The invited members that are not known to follow the ledger. Suspended ones count, because
+    /// they may return.
     pub(crate) fn old_members<'a>(
         &'a self,
         peers: &'a crate::peers::Peers,
@@ -229,7 +230,8 @@ impl Membership {
                 && !ledger.has_signed(node)
                 && revisions.is_none_or(|it| it.highest() < Revision::NINTH)
         };
-        let members = (!ledger.verdict().is_upgraded).then(|| self.members.invited());
+        let all = self.members.invited().chain(self.members.suspended());
+        let members = (!ledger.verdict().is_upgraded).then_some(all);
         members.into_iter().flatten().filter(is_old)
     }
 

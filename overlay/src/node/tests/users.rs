@@ -313,6 +313,29 @@ fn a_provisional_member_belongs_to_the_user_of_its_invite() {
 }
 
 #[test]
+fn the_upgrade_waits_for_an_old_machine_that_is_suspended() {
+    let mut lab = Lab::with_one_old(&["b", "old"], 2);
+    let ana = name("ana");
+    lab.administer(|users, now| users.add(&ana, vec![], None, now))
+        .unwrap();
+    lab.administer(|users, now| users.assign("old", Some(ana.clone()), now))
+        .unwrap();
+
+    lab.machines[2].is_up = false;
+    lab.administer(|users, now| users.suspend(&ana, now))
+        .unwrap();
+    lab.run(300 * SECOND);
+    assert!(!lab.ledger(ADMIN).verdict().is_upgraded);
+
+    lab.administer(|users, now| users.resume(&ana, now))
+        .unwrap();
+    lab.restart(2);
+    lab.run(60 * SECOND);
+    assert_eq!(lab.machines[ADMIN].node.old_machines(), [name("old")]);
+    assert!(lab.reaches(2, ADMIN));
+}
+
+#[test]
 fn a_suspension_names_the_admin_that_it_cannot_block() {
     let mut lab = office();
     let terms = InviteRequest {
