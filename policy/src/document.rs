@@ -8,8 +8,8 @@ use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use toml::Spanned;
+use wire::Name;
 use wire::policy::FILES_LENGTH_MAX;
-use wire::{Name, Revision};
 
 /// A parsed document. The default value denies everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -147,27 +147,6 @@ impl Document {
             .iter()
             .flat_map(Section::selectors)
             .any(|selector| *selector == Selector::Service(None))
-    }
-
-    /// Whether a rule has a privileged grant: `deploy` or `host`.
-    #[must_use]
-    pub fn grants_privileges(&self) -> bool {
-        self.rules()
-            .flat_map(Section::resources)
-            .any(Resource::is_privileged)
-    }
-
-    /// The first protocol revision whose nodes can read this document. Older nodes deny all
-    /// traffic.
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        let selectors = self.sections.iter().flat_map(Section::selectors);
-        let mut destinations = self.sections.iter().flat_map(|section| &section.to);
-        let has_accounts = destinations.any(|to| to.account.is_some());
-        selectors
-            .map(Selector::revision)
-            .chain(has_accounts.then_some(Revision::NINTH))
-            .fold(Revision::THIRD, Revision::max)
     }
 
     pub(crate) fn rules(&self) -> impl Iterator<Item = &Section> {

@@ -13,6 +13,9 @@ use wire::packet::protocol::TCP;
 const SAME_OWNER: &str = "same-owner";
 
 /// A set of parties. `None` in place of a name stands for `*`.
+///
+/// A node denies all traffic if it cannot parse the policy. So a new kind of entry needs a new
+/// protocol revision, and `policy set` must name the machines that lack it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Selector {
     /// All nodes and guests.
@@ -58,23 +61,6 @@ pub(crate) struct Destination {
 }
 
 impl Selector {
-    /// The first protocol revision whose nodes can parse this. New syntax needs a new revision, so
-    /// that `policy set` can name the nodes that lack it.
-    pub(crate) fn revision(&self) -> wire::Revision {
-        match self {
-            Self::Everyone
-            | Self::Node(_)
-            | Self::Tag(_)
-            | Self::Guest { .. }
-            | Self::Net(_)
-            | Self::Service(Some(_))
-            | Self::Exit(_) => wire::Revision::THIRD,
-            Self::Work(_) | Self::Service(None) | Self::Resource(_) => wire::Revision::FOURTH,
-            Self::Account(machines, _) => machines.revision().max(wire::Revision::FOURTH),
-            Self::User(_) | Self::Group(_) | Self::SameOwner => wire::Revision::NINTH,
-        }
-    }
-
     /// Parses an entry of `from`.
     pub(crate) fn source(text: &str) -> Result<Self, String> {
         let (machines, uid) = split_user(text)?;

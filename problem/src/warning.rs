@@ -83,20 +83,10 @@ pub enum Warning {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PolicyObstacle {
-    /// Its version has no policies.
-    NoPolicies,
-    /// Its version cannot read these rules.
-    UnknownRules,
     /// It was built without Rego.
     NoRego,
-    /// It does not report whether it evaluates Rego.
+    /// It has not reported whether it evaluates Rego, because it is off or runs an older version.
     RegoUnknown,
-    /// Its version gives privileged grants to every member if the default is `allow`.
-    PrivilegesOpen,
-    /// Its version does not protect the names that privileged grants cover.
-    PrivilegesWeak,
-    /// Its version does not protect the names of services in rules.
-    FreeNames,
 }
 
 impl fmt::Display for Warning {
@@ -255,18 +245,6 @@ impl fmt::Display for Warning {
 impl PolicyObstacle {
     fn sentence(self, names: &str) -> String {
         match self {
-            Self::NoPolicies => {
-                format!(
-                    "the older Hopmesh on {names} ignores policies and allows all traffic: \
-                     upgrade it first"
-                )
-            }
-            Self::UnknownRules => {
-                format!(
-                    "the older Hopmesh on {names} cannot read these rules and would deny all \
-                     traffic: upgrade it first"
-                )
-            }
             Self::NoRego => {
                 format!(
                     "Hopmesh on {names} was built without Rego, so Rego documents would allow \
@@ -274,21 +252,8 @@ impl PolicyObstacle {
                 )
             }
             Self::RegoUnknown => format!(
-                "Hopmesh on {names} does not report whether it evaluates Rego; if not, Rego \
-                 documents allow nothing there"
-            ),
-            Self::PrivilegesOpen => format!(
-                "the older Hopmesh on {names} ignores deploy: and host: while the default is \
-                 \"allow\", so every member can run programs and read secrets there: upgrade it \
-                 first"
-            ),
-            Self::PrivilegesWeak => format!(
-                "the older Hopmesh on {names} does not protect the names of workloads, or its \
-                 topics from their authors: upgrade it first"
-            ),
-            Self::FreeNames => format!(
-                "the older Hopmesh on {names} lets any member take the name in a service: rule \
-                 once its owner withdraws it: upgrade it first"
+                "Hopmesh on {names} is off or older, and has not reported whether it evaluates \
+                 Rego; if not, Rego documents allow nothing there"
             ),
         }
     }

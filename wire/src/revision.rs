@@ -35,8 +35,6 @@ impl Revision {
     pub const EIGHTH: Self = Self(8);
     /// Adds the ledger, and the credentials that need it.
     pub const NINTH: Self = Self(9);
-    /// The revision of the oldest version that is supported. Earlier ones still connect.
-    pub const OLDEST_SUPPORTED: Self = Self::EIGHTH;
     /// The lowest revision that this code supports.
     pub const LOWEST: Self = Self::FIRST;
     /// The highest revision that this code supports.

@@ -45,9 +45,8 @@ impl ControlThread {
         ];
 
         let new_files = files.clone();
-        let new_rules = documents[1].clone();
         let mut warnings = self
-            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files, &new_rules)))
+            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files)))
             .await?;
 
         // Evaluate both policies for the same pairs, so that only the change causes differences.

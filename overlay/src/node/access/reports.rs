@@ -2,7 +2,7 @@
 
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
-use policy::{Document, files};
+use policy::files;
 use problem::{PolicyObstacle, Warning};
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -91,63 +91,35 @@ impl AccessQueries<'_> {
     }
 
     /// One warning for each group of machines that would not apply a new version with these files
-    /// as it is written. `document` contains the rules of `files`.
+    /// as it is written.
     #[must_use]
-    pub fn policy_warnings(self, files: &PolicyFiles, document: &Document) -> Vec<Warning> {
-        let needed = document.revision();
-        let has_rego = !files::rego(files).is_empty();
-
-        // A machine that is off may have no known revision, but its credential sets a lower bound.
-        let old_machines = self.node.old_machines();
-        let revision_of = |machine: &MachinePolicy| match machine.revision {
-            Some(revision) => revision,
-            None if old_machines.contains(&machine.name) => Revision::OLDEST_SUPPORTED,
-            None => Revision::NINTH,
-        };
-        let obstacle = |machine: &MachinePolicy| {
-            let revision = revision_of(machine);
-            match &machine.report {
-                _ if revision < Kind::Policy.revision() => Some(PolicyObstacle::NoPolicies),
-                _ if revision < needed => Some(PolicyObstacle::UnknownRules),
-                None if has_rego => Some(PolicyObstacle::RegoUnknown),
-                Some(report) if has_rego && !report.has_rego => Some(PolicyObstacle::NoRego),
-                None | Some(_) => None,
-            }
-        };
-
-        let privileges = if document.allows_all() {
-            PolicyObstacle::PrivilegesOpen
-        } else {
-            PolicyObstacle::PrivilegesWeak
-        };
-        let privileges = document.grants_privileges().then_some(privileges);
-        let services = document
-            .services()
-            .next()
-            .map(|_| PolicyObstacle::FreeNames);
-
-        let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
-        for machine in self.machine_policies() {
-            let revision = revision_of(&machine);
-            // These versions can read the rules, but do not fully protect privileged grants and
-            // the names of services.
-            let is_lenient = (needed..Revision::FIFTH).contains(&revision);
-            let mut obstacles = Vec::from_iter(obstacle(&machine));
-            if is_lenient {
-                obstacles.extend(privileges.into_iter().chain(services));
-            }
-            for obstacle in obstacles {
-                groups
-                    .entry(obstacle)
-                    .or_default()
-                    .push(machine.name.to_string());
-            }
+    pub fn policy_warnings(self, files: &PolicyFiles) -> Vec<Warning> {
+        let mut warnings = vec![];
+        if !files::rego(files).is_empty() {
+            warnings.extend(self.rego_warnings());
         }
 
-        let warnings = groups
+        // A policy is an entry of the ledger, so version 0.2 keeps its previous rules.
+        warnings.extend(self.node.upgrade_warnings());
+        warnings
+    }
+
+    /// Names the machines that are not known to evaluate Rego documents.
+    fn rego_warnings(self) -> impl Iterator<Item = Warning> {
+        let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
+        for machine in self.machine_policies() {
+            let cause = match machine.report {
+                Some(report) if report.has_rego => continue,
+                Some(_) => PolicyObstacle::NoRego,
+                None => PolicyObstacle::RegoUnknown,
+            };
+            let name = machine.name.to_string();
+            groups.entry(cause).or_default().push(name);
+        }
+
+        groups
             .into_iter()
-            .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause });
-        warnings.chain(self.node.upgrade_warnings()).collect()
+            .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause })
     }
 
     pub(crate) fn held_report(self, node: NodeId) -> Option<PolicyReport> {

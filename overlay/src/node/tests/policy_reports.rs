@@ -2,10 +2,10 @@
 
 use super::lab::Lab;
 use super::policy::{only, publish};
-use policy::{Document, files};
+use policy::files;
 use problem::{PolicyObstacle, Warning};
 use std::time::Duration;
-use wire::{ChunkId, Revision, Revisions};
+use wire::ChunkId;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -46,92 +46,60 @@ fn a_machine_that_cannot_read_the_policy_reports_that_it_is_closed() {
     );
 }
 
-#[test]
-fn nodes_that_would_not_apply_a_policy_are_named() {
-    let mut lab = Lab::with(&["b", "c", "d", "e"]);
-    for (at, highest) in [
-        (1, Revision::SECOND),
-        (2, Revision::THIRD),
-        (3, Revision::FOURTH),
-    ] {
-        lab.machines[at].revisions = Revisions::new(Revision::FIRST, highest).unwrap();
-        lab.restart(at);
-    }
-    lab.command(0, |node, now| node.access_mut().handle_rego_support(now));
+/// The founder's warnings about a policy with this one file.
+fn warnings(lab: &Lab, name: &str, text: &str) -> Vec<Warning> {
+    let files = files::with(&Default::default(), name, text);
+    lab.machines[0].node.access().policy_warnings(&files)
+}
+
+/// Stops a machine, and restarts the founder, which thus forgets its revision and its report.
+fn forget(lab: &mut Lab, at: usize) {
+    lab.machines[at].is_up = false;
+    lab.restart(0);
     lab.run(5 * SECOND);
-    let warnings = |name: &str, text: &str| {
-        let files = files::with(
-            &files::with(&Default::default(), files::RULES, &only(&[])),
-            name,
-            text,
-        );
-        let document = Document::parse(files::rules(&files)).unwrap();
-        lab.machines[0]
-            .node
-            .access()
-            .policy_warnings(&files, &document)
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
-    let plain = warnings(files::RULES, &only(&["node:a"]));
-    assert_eq!(
-        plain,
-        "the older Hopmesh on b ignores policies and allows all traffic: upgrade it first"
-    );
-    let topics = warnings(
-        files::RULES,
-        "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'topic:#'",
-    );
-    assert!(
-        topics.lines().count() == 2 && topics.contains("on c cannot read these rules"),
-        "{topics}"
-    );
-    for (default, to, expected) in [
-        ("allow", "host:*", "on d ignores deploy: and host:"),
-        (
-            "deny",
-            "deploy:site",
-            "on d does not protect the names of workloads",
-        ),
-        (
-            "deny",
-            "service:git",
-            "on c, d lets any member take the name",
-        ),
-    ] {
-        let text = warnings(
-            files::RULES,
-            &format!("default = '{default}'\n[[allow]]\nfrom = 'node:a'\nto = '{to}'"),
-        );
-        assert!(text.contains(expected), "{text}");
-    }
-    let rego = warnings("teams.rego", "package hopmesh");
-    assert!(
-        rego.contains("on e was built without Rego") && rego.contains("on c, d does not report"),
-        "{rego}"
-    );
 }
 
 #[test]
-fn a_machine_that_is_off_is_named_only_if_its_credential_is_old() {
-    let rules = "default = 'deny'\n[[allow]]\nfrom = 'user:ada'\nto = 'node:b'";
-    let files = files::with(&Default::default(), files::RULES, rules);
-    let document = Document::parse(rules).unwrap();
-    let unknown_rules = Warning::PolicyNotApplied {
-        machines: vec!["b".to_owned()],
-        cause: PolicyObstacle::UnknownRules,
+fn a_rego_document_names_the_machines_that_may_not_evaluate_it() {
+    let mut lab = Lab::with(&["b"]);
+    let named = |lab: &mut Lab| {
+        lab.command(0, |node, now| node.access_mut().handle_rego_support(now));
+        warnings(lab, "teams.rego", "package hopmesh")
     };
+    let only_b = |cause| {
+        let machines = vec!["b".to_owned()];
+        [Warning::PolicyNotApplied { machines, cause }]
+    };
+    assert_eq!(named(&mut lab), only_b(PolicyObstacle::NoRego));
 
-    let is_named = |mut lab: Lab| {
-        lab.machines[1].is_up = false;
-        lab.restart(0);
-        lab.run(5 * SECOND);
-        let access = lab.machines[0].node.access();
-        let warnings = access.policy_warnings(&files, &document);
-        warnings.contains(&unknown_rules)
+    lab.command(1, |node, now| node.access_mut().handle_rego_support(now));
+    lab.run(5 * SECOND);
+    assert_eq!(named(&mut lab), []);
+
+    forget(&mut lab, 1);
+    assert_eq!(named(&mut lab), only_b(PolicyObstacle::RegoUnknown));
+}
+
+#[test]
+fn an_old_machine_keeps_its_rules_and_is_the_only_one_named() {
+    let mut lab = Lab::with_one_old(&["b", "old"], 2);
+    let rules = "default = 'deny'\n[[allow]]\nfrom = 'user:*'\nto = 'node:b'";
+    let machines = vec!["old".to_owned()];
+    let expected = [Warning::DecisionIgnored { machines }];
+    assert_eq!(warnings(&lab, files::RULES, rules), expected);
+
+    publish(&mut lab, 0, rules).unwrap();
+    let allows_all = |at: usize| {
+        lab.machines[at]
+            .node
+            .access()
+            .policy()
+            .document
+            .allows_all()
     };
-    assert!(is_named(Lab::with_one_old(&["b"], 1)));
-    assert!(!is_named(Lab::with(&["b"])));
+    assert_eq!([0, 1, 2].map(allows_all), [false, false, true]);
+
+    forget(&mut lab, 1);
+    forget(&mut lab, 2);
+    assert_eq!(warnings(&lab, files::RULES, rules), expected);
 }
