@@ -85,7 +85,7 @@ pub enum Warning {
 pub enum PolicyObstacle {
     /// It was built without Rego.
     NoRego,
-    /// It has not reported whether it evaluates Rego, because it is off or runs an older version.
+    /// It has not reported whether it evaluates Rego, usually because it is off.
     RegoUnknown,
 }
 
@@ -252,8 +252,8 @@ impl PolicyObstacle {
                 )
             }
             Self::RegoUnknown => format!(
-                "Hopmesh on {names} is off or older, and has not reported whether it evaluates \
-                 Rego; if not, Rego documents allow nothing there"
+                "no report says whether Hopmesh on {names} evaluates Rego; if not, Rego documents \
+                 allow nothing there: start it, and check `hopmesh status` there"
             ),
         }
     }

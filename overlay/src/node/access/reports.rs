@@ -104,10 +104,14 @@ impl AccessQueries<'_> {
         warnings
     }
 
-    /// Names the machines that are not known to evaluate Rego documents.
+    /// Names the machines that would receive Rego documents, and are not known to evaluate them.
     fn rego_warnings(self) -> impl Iterator<Item = Warning> {
+        let old_machines = self.node.old_machines();
+        let mut machines = self.machine_policies();
+        machines.retain(|machine| old_machines.binary_search(&machine.name).is_err());
+
         let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
-        for machine in self.machine_policies() {
+        for machine in machines {
             let cause = match machine.report {
                 Some(report) if report.has_rego => continue,
                 Some(_) => PolicyObstacle::NoRego,

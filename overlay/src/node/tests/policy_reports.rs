@@ -88,6 +88,12 @@ fn an_old_machine_keeps_its_rules_and_is_the_only_one_named() {
     let expected = [Warning::DecisionIgnored { machines }];
     assert_eq!(warnings(&lab, files::RULES, rules), expected);
 
+    for at in [0, 1] {
+        lab.command(at, |node, now| node.access_mut().handle_rego_support(now));
+    }
+    lab.run(5 * SECOND);
+    assert_eq!(warnings(&lab, "teams.rego", "package hopmesh"), expected);
+
     publish(&mut lab, 0, rules).unwrap();
     let allows_all = |at: usize| {
         lab.machines[at]
