@@ -247,7 +247,7 @@ impl Membership {
     /// Members that relay enrolments for us: anchors first, then admins, then those that already
     /// do. Members behind NATs are chosen only if there are no others, because a joiner would
     /// probably not reach them.
-    pub(super) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
+    pub(crate) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         links.retain(|(node, _)| self.members.claims_of(node).is_none_or(may_admit));
         links.retain(|(node, _)| !self.members.is_suspended(node) && !self.members.is_former(node));

@@ -183,6 +183,22 @@ fn a_member_reads_past_the_undone_demotion_of_the_admitter_of_its_only_contact()
 }
 
 #[test]
+fn a_revoked_peer_that_still_has_a_session_is_not_chosen_to_relay_enrolments() {
+    let (mut lab, b, c) = between_revocation_and_approval();
+    let relaying = |lab: &mut Lab| {
+        lab.command(c, |node, now| {
+            node.with_membership(|it, context| it.relaying_members(context), now)
+        })
+    };
+    let peers = &lab.machines[c].node.transport.peers;
+    assert_eq!(peers.links().len(), 1);
+    assert_eq!(relaying(&mut lab), []);
+
+    lab.run(60 * SECOND);
+    assert_eq!(relaying(&mut lab), [lab.id(b)]);
+}
+
+#[test]
 fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_session() {
     let (mut lab, b, c) = between_revocation_and_approval();
     let is_peer = |lab: &Lab| {
