@@ -58,7 +58,7 @@ fn build_for_add_on(add_on: &AddOn) -> Result<String, Failure> {
 }
 
 /// Builds the program of a measurement of the VPN, and returns its name and its arguments. If
-/// `name` is an option, first runs the benchmarks of all crates.
+/// `name` is an option of a measurement, first runs the benchmarks of all crates.
 fn build_for_vpn<'a>(
     name: &str,
     arguments: &'a [String],
@@ -66,6 +66,7 @@ fn build_for_vpn<'a>(
     let (program, arguments) = match name {
         "paths" | "names" => (name, &arguments[1..]),
         "tunnels" => ("bench", &arguments[1..]),
+        "--help" | "-h" => ("bench", arguments),
         "hop" => {
             run(release("build").args([
                 "--package",
