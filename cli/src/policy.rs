@@ -397,7 +397,7 @@ fn describe(state: PolicyState) -> &'static str {
         PolicyState::Current => "up to date",
         PolicyState::Different => "differs; it catches up when it connects",
         PolicyState::Closed => "denies all traffic; see `hopmesh status` there",
-        PolicyState::OldNode => "older Hopmesh; see `hopmesh policy log` there",
+        PolicyState::OldNode => "older Hopmesh, which keeps its previous rules: upgrade it",
         PolicyState::Unspecified => "no report; it is offline or runs an older Hopmesh",
     }
 }

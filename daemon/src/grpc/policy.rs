@@ -17,7 +17,7 @@ use policy::{Explanation, History, Inventory, Ports, Resource, Table};
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
-use wire::{ChunkId, Kind, Name};
+use wire::{ChunkId, Name};
 
 use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts, without_domain};
 use super::{Replies, Reply};
@@ -101,11 +101,12 @@ impl api::policy_server::Policy for ControlThread {
         _: Request<api::PolicyMachinesRequest>,
     ) -> Reply<api::PolicyMachinesReply> {
         self.survey().await?;
-        let (latest, machines) = self
+        let (latest, machines, old_machines) = self
             .run(|driver| {
                 Ok((
                     driver.node.access().policy().history.heads(),
                     driver.node.access().machine_policies(),
+                    driver.node.old_machines(),
                 ))
             })
             .await?;
@@ -113,7 +114,7 @@ impl api::policy_server::Policy for ControlThread {
             versions: texts(&latest),
             machines: machines
                 .iter()
-                .map(|machine| machine_entry(machine, &latest))
+                .map(|machine| machine_entry(machine, &latest, &old_machines))
                 .collect(),
         }))
     }
@@ -331,15 +332,18 @@ fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagRe
     }
 }
 
-fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
-    let is_old = machine
-        .revision
-        .is_some_and(|revision| revision < Kind::PolicyReport.revision());
+/// `old_machines` run version 0.2, which receives no new policy. They are ordered by name.
+fn machine_entry(
+    machine: &MachinePolicy,
+    latest: &[ChunkId],
+    old_machines: &[Name],
+) -> api::MachinePolicy {
+    let is_old = old_machines.binary_search(&machine.name).is_ok();
     let state = match &machine.report {
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
+        _ if is_old => api::PolicyState::OldNode,
         Some(_) => api::PolicyState::Different,
-        None if is_old => api::PolicyState::OldNode,
         None => api::PolicyState::Unspecified,
     };
     let versions = machine
@@ -426,5 +430,38 @@ fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
         document: explanation.document.unwrap_or_default(),
         line: explanation.line.unwrap_or(0) as u32,
         details: explanation.details,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::record::PolicyReport;
+
+    #[test]
+    fn only_a_machine_that_receives_policies_is_expected_to_catch_up() {
+        let (previous, latest) = ([ChunkId([1; 32])], [ChunkId([2; 32])]);
+        let old_machines = ["old".parse().unwrap()];
+        let state = |name: &str, versions: Option<&[ChunkId]>| {
+            let report = versions.map(|versions| PolicyReport {
+                versions: versions.to_vec(),
+                is_closed: false,
+                has_rego: false,
+                revision: 8,
+            });
+            let machine = MachinePolicy {
+                name: name.parse().unwrap(),
+                report,
+                revision: None,
+            };
+            machine_entry(&machine, &latest, &old_machines).state()
+        };
+
+        assert_eq!(state("new", Some(&previous)), api::PolicyState::Different);
+        assert_eq!(state("new", None), api::PolicyState::Unspecified);
+
+        assert_eq!(state("old", Some(&previous)), api::PolicyState::OldNode);
+        assert_eq!(state("old", None), api::PolicyState::OldNode);
+        assert_eq!(state("old", Some(&latest)), api::PolicyState::Current);
     }
 }
