@@ -357,14 +357,14 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
     let short = |versions| short_ids(versions, "+").unwrap_or("none".to_owned());
     let mut table = Table::with_headings(["MACHINE", "VERSION", "STATE"]);
     for machine in &reply.machines {
-        let has_report = !matches!(
+        let may_lack_report = matches!(
             machine.state(),
             PolicyState::OldNode | PolicyState::Unspecified
         );
-        let version = if has_report {
-            short(&machine.versions)
-        } else {
+        let version = if may_lack_report && machine.versions.is_empty() {
             "?".to_owned()
+        } else {
+            short(&machine.versions)
         };
 
         table.row([
@@ -397,7 +397,7 @@ fn describe(state: PolicyState) -> &'static str {
         PolicyState::Current => "up to date",
         PolicyState::Different => "differs; it catches up when it connects",
         PolicyState::Closed => "denies all traffic; see `hopmesh status` there",
-        PolicyState::OldNode => "older Hopmesh, which keeps its previous rules: upgrade it",
+        PolicyState::OldNode => "older Hopmesh, which may miss changes: upgrade it",
         PolicyState::Unspecified => "no report; it is offline or runs an older Hopmesh",
     }
 }

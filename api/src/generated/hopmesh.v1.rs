@@ -9557,7 +9557,7 @@ pub enum PolicyState {
     Different = 2,
     /// It denies all traffic, because it lacks the policy or cannot read it.
     Closed = 3,
-    /// It runs an older Hopmesh, which keeps its previous rules until it is upgraded.
+    /// It runs an older Hopmesh, which receives no policy from upgraded admins.
     OldNode = 4,
 }
 impl PolicyState {

@@ -17,7 +17,7 @@ use policy::{Explanation, History, Inventory, Ports, Resource, Table};
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
-use wire::{ChunkId, Name};
+use wire::{ChunkId, Name, Revision};
 
 use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts, without_domain};
 use super::{Replies, Reply};
@@ -101,12 +101,11 @@ impl api::policy_server::Policy for ControlThread {
         _: Request<api::PolicyMachinesRequest>,
     ) -> Reply<api::PolicyMachinesReply> {
         self.survey().await?;
-        let (latest, machines, old_machines) = self
+        let (latest, machines) = self
             .run(|driver| {
                 Ok((
                     driver.node.access().policy().history.heads(),
                     driver.node.access().machine_policies(),
-                    driver.node.old_machines(),
                 ))
             })
             .await?;
@@ -114,7 +113,7 @@ impl api::policy_server::Policy for ControlThread {
             versions: texts(&latest),
             machines: machines
                 .iter()
-                .map(|machine| machine_entry(machine, &latest, &old_machines))
+                .map(|machine| machine_entry(machine, &latest))
                 .collect(),
         }))
     }
@@ -332,13 +331,11 @@ fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagRe
     }
 }
 
-/// `old_machines` run version 0.2, which receives no new policy. They are ordered by name.
-fn machine_entry(
-    machine: &MachinePolicy,
-    latest: &[ChunkId],
-    old_machines: &[Name],
-) -> api::MachinePolicy {
-    let is_old = old_machines.binary_search(&machine.name).is_ok();
+fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
+    // A policy is an entry of the ledger, which earlier revisions do not receive.
+    let is_old = machine
+        .revision
+        .is_some_and(|revision| revision < Revision::NINTH);
     let state = match &machine.report {
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
@@ -439,29 +436,29 @@ mod tests {
     use wire::record::PolicyReport;
 
     #[test]
-    fn only_a_machine_that_receives_policies_is_expected_to_catch_up() {
+    fn only_a_machine_that_receives_the_ledger_is_expected_to_catch_up() {
         let (previous, latest) = ([ChunkId([1; 32])], [ChunkId([2; 32])]);
-        let old_machines = ["old".parse().unwrap()];
-        let state = |name: &str, versions: Option<&[ChunkId]>| {
+        let state = |revision: Revision, versions: Option<&[ChunkId]>| {
             let report = versions.map(|versions| PolicyReport {
                 versions: versions.to_vec(),
                 is_closed: false,
                 has_rego: false,
-                revision: 8,
+                revision: revision.number(),
             });
             let machine = MachinePolicy {
-                name: name.parse().unwrap(),
+                name: "pi".parse().unwrap(),
                 report,
-                revision: None,
+                revision: Some(revision),
             };
-            machine_entry(&machine, &latest, &old_machines).state()
+            machine_entry(&machine, &latest).state()
         };
+        let (old, new) = (Revision::EIGHTH, Revision::NINTH);
 
-        assert_eq!(state("new", Some(&previous)), api::PolicyState::Different);
-        assert_eq!(state("new", None), api::PolicyState::Unspecified);
+        assert_eq!(state(new, Some(&previous)), api::PolicyState::Different);
+        assert_eq!(state(new, None), api::PolicyState::Unspecified);
 
-        assert_eq!(state("old", Some(&previous)), api::PolicyState::OldNode);
-        assert_eq!(state("old", None), api::PolicyState::OldNode);
-        assert_eq!(state("old", Some(&latest)), api::PolicyState::Current);
+        assert_eq!(state(old, Some(&previous)), api::PolicyState::OldNode);
+        assert_eq!(state(old, None), api::PolicyState::OldNode);
+        assert_eq!(state(old, Some(&latest)), api::PolicyState::Current);
     }
 }

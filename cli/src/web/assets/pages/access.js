@@ -21,7 +21,7 @@ const STATES = {
   current: { tone: "good", text: "Up to date" },
   different: { tone: "warning", text: "Differs", detail: "It catches up when it connects." },
   closed: { tone: "bad", text: "Denies all traffic", detail: "See its status." },
-  "old-node": { tone: "warning", text: "Older Hopmesh", detail: "It keeps its previous rules: upgrade it." },
+  "old-node": { tone: "warning", text: "Older Hopmesh", detail: "It may miss changes: upgrade it." },
   unknown: { text: "No report", detail: "It is offline, or runs an older Hopmesh." },
 };
 // Names in a cell, until the user asks for all.
