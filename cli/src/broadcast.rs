@@ -41,9 +41,7 @@ impl Broadcast {
         }
         if !reply.older_machines.is_empty() {
             let machines = reply.older_machines.join(", ");
-            let problem = format!(
-                "The older Hopmesh on {machines} neither sends nor receives them: upgrade it."
-            );
+            let problem = format!("The older Hopmesh on {machines} may not take part: upgrade it.");
             lines.extend(text::problem(&problem, context.screen));
         }
         if reply.is_partial {

@@ -185,7 +185,7 @@ fn problems(reply: &api::DnsEntries) -> Vec<String> {
     if !reply.ignored_by.is_empty() {
         let machines = reply.ignored_by.join(", ");
         problems.push(format!(
-            "The older Hopmesh on {machines} ignores these entries: upgrade it."
+            "The older Hopmesh on {machines} may ignore these entries: upgrade it."
         ));
     }
     problems

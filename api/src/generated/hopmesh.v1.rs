@@ -3551,7 +3551,7 @@ pub struct DnsEntries {
     /// Records by name, then name servers by domain.
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<DnsEntry>,
-    /// Names of the machines whose older version ignores all entries.
+    /// Names of the machines whose older version misses the entries of upgraded admins.
     #[prost(string, repeated, tag = "2")]
     pub ignored_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence with the solution for each group of machines that would ignore the change.
@@ -7044,7 +7044,7 @@ pub struct BroadcastReply {
     /// Whether the network is so large that they reach only the peers with an open session.
     #[prost(bool, tag = "3")]
     pub is_partial: bool,
-    /// Names of the invited members that are known to run a version that takes no part. Empty while the setting is off.
+    /// Names of the invited members that are known to run a version that misses the settings of upgraded admins. Empty while the setting is off.
     #[prost(string, repeated, tag = "4")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence with the solution for each group of machines that would ignore the change.

@@ -5,7 +5,6 @@ use hopmesh::engine::Driver;
 use platform::clock;
 use policy::dns::{Change, DnsError, DomainName, Value};
 use tonic::{Request, Response};
-use wire::Revision;
 
 use super::Reply;
 use super::convert::{invalid, notices, status, texts};
@@ -121,7 +120,7 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     let views = driver.with_host(|host, node, _| host.dns_entries(node));
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
-        ignored_by: texts(driver.node.peering().machines_before(Revision::SIXTH)),
+        ignored_by: texts(driver.node.peering().machines_without_ledger()),
         ..<_>::default()
     }
 }

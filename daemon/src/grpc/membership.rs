@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
 use wire::user::UserRequest;
-use wire::{Invite, Name, RecoveryKey, Revision};
+use wire::{Invite, Name, RecoveryKey};
 use zeroize::Zeroizing;
 
 use super::convert::{
@@ -90,7 +90,7 @@ impl api::membership_server::Membership for ControlThread {
             let node = &driver.node;
             let is_on = node.broadcast().is_broadcast_on();
             let older = if is_on {
-                node.peering().machines_before(Revision::SEVENTH)
+                node.peering().machines_without_ledger()
             } else {
                 vec![]
             };

@@ -41,13 +41,14 @@ impl PeeringCommands<'_> {
 }
 
 impl PeeringQueries<'_> {
-    /// The invited members that are known not to support a revision, ordered by name. The revision
-    /// of a machine that is off may be unknown.
+    /// The invited members whose version is known not to read the ledger, ordered by name. They
+    /// miss what upgraded admins decide. The version of a machine that is off may be unknown.
     #[must_use]
-    pub fn machines_before(self, revision: Revision) -> Vec<Name> {
+    pub fn machines_without_ledger(self) -> Vec<Name> {
+        let is_old = |highest| highest < Revision::NINTH;
         let machines = self.node.access().machine_policies().into_iter();
         machines
-            .filter(|machine| machine.revision.is_some_and(|highest| highest < revision))
+            .filter(|machine| machine.revision.is_some_and(is_old))
             .map(|machine| machine.name)
             .collect()
     }

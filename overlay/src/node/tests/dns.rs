@@ -266,18 +266,14 @@ fn a_new_service_keeps_its_name_when_it_becomes_the_target_of_an_alias() {
 }
 
 #[test]
-fn machines_that_ignore_dns_entries_are_named() {
+fn a_machine_with_version_0_2_is_named_because_it_misses_new_entries() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
+    lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::EIGHTH).unwrap();
     lab.restart(1);
     lab.run(SETTLE);
-    assert_eq!(
-        lab.machines[0]
-            .node
-            .peering()
-            .machines_before(Revision::SIXTH),
-        [name("b")]
-    );
+
+    let peering = lab.machines[0].node.peering();
+    assert_eq!(peering.machines_without_ledger(), [name("b")]);
 }
 
 #[test]
@@ -289,7 +285,7 @@ fn a_machine_that_is_off_is_not_called_old_after_a_restart() {
     lab.run(SETTLE);
 
     let peering = lab.machines[0].node.peering();
-    assert_eq!(peering.machines_before(Revision::CURRENT), []);
+    assert_eq!(peering.machines_without_ledger(), []);
 }
 
 #[test]

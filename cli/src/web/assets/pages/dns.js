@@ -26,7 +26,7 @@ export function Dns() {
   const lists = ({ entries, ignored_by }) => html`
     ${
       ignored_by.length > 0 &&
-      html`<${Notice} tone="warning" text="An older Hopmesh on ${abridged(ignored_by)} ignores these entries: upgrade it." />`
+      html`<${Notice} tone="warning" text="An older Hopmesh on ${abridged(ignored_by)} may ignore these entries: upgrade it." />`
     }
     <${Records} rows=${entries.filter(({ kind }) => kind !== "forward")} />
     <${NameServers} rows=${entries.filter(({ kind }) => kind === "forward")} />`;
