@@ -64,6 +64,11 @@ const MEASUREMENTS: [(&str, &[&str], Measurement); 15] = [
 
 fn main() -> ExitCode {
     let mut words: Vec<String> = std::env::args().skip(1).collect();
+    if words.iter().any(|word| word == "--help" || word == "-h") {
+        print!("{HELP}");
+        return ExitCode::SUCCESS;
+    }
+
     let named = MEASUREMENTS
         .iter()
         .find(|(name, ..)| words.first().is_some_and(|first| first == name));
