@@ -83,10 +83,13 @@ impl AccessQueries<'_> {
             .as_ref()
             .and_then(|report| Revision::new(report.revision));
 
+        // An upgrade replaces the report, but not our memory of the last handshake.
+        let revision = in_handshake.max(reported);
+
         MachinePolicy {
             name: claims.name.clone(),
             report,
-            revision: in_handshake.or(reported),
+            revision,
         }
     }
 

@@ -267,13 +267,25 @@ fn a_new_service_keeps_its_name_when_it_becomes_the_target_of_an_alias() {
 
 #[test]
 fn a_machine_with_version_0_2_is_named_because_it_misses_new_entries() {
-    let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[1].revisions = Revisions::new(Revision::FIRST, Revision::EIGHTH).unwrap();
-    lab.restart(1);
+    let mut lab = Lab::with_one_old(&["b", "c"], 1);
     lab.run(SETTLE);
 
     let peering = lab.machines[0].node.peering();
     assert_eq!(peering.machines_without_ledger(), [name("b")]);
+}
+
+#[test]
+fn a_machine_that_reports_its_upgrade_is_not_called_old_because_of_an_earlier_handshake() {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(SETTLE);
+
+    // In a large network, the report arrives without a new handshake.
+    let b = lab.machines[1].node.members().own_id();
+    let peer = lab.machines[0].node.transport.peers.get_mut(&b).unwrap();
+    peer.revisions = Revisions::new(Revision::FIRST, Revision::EIGHTH);
+
+    let peering = lab.machines[0].node.peering();
+    assert_eq!(peering.machines_without_ledger(), []);
 }
 
 #[test]
