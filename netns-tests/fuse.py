@@ -11,6 +11,7 @@ if (child := os.fork()) == 0:
     os.close(device)
     file = os.open(f"{folder}/file", os.O_RDONLY)
     os.chdir(os.path.dirname(path))
+    os.setgroups([])
     os.setgid(65534)
     os.setuid(65534)
     server = socket.socket(socket.AF_UNIX)

@@ -222,6 +222,7 @@ fn a_lingering_socket_on_a_refused_connection_does_not_stop_the_manager() {
     const USER: &str = "
 import os, signal, socket, struct, sys
 os.chdir(os.path.dirname(sys.argv[1]))
+os.setgroups([])
 os.setgid(65534)
 os.setuid(65534)
 connections = [socket.socket(socket.AF_UNIX) for _ in range(257)]
