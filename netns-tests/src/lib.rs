@@ -105,6 +105,7 @@ pub use python::Python;
 pub use refusal::refused;
 pub use resolver::RESOLVER;
 pub use router::{Ipv6, Plan, Router};
+pub use segment::bridge_address;
 pub use traffic::{hashed_transfer, iperf_server, iperf_tcp, iperf_udp, receives};
 pub use video::{Video, VideoQuality};
 pub use wire::{Fault, LinkConditions, Wire, WireCounters};

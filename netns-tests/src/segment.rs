@@ -80,9 +80,10 @@ impl Segment {
                 .exists()
         });
         if !exists {
+            let address = bridge_address();
             namespace.ip(&format!(
-                "link add {bridge} type bridge stp_state 0 forward_delay 0 mcast_snooping 0\nlink \
-                 set {bridge} up"
+                "link add {bridge} address {address} type bridge stp_state 0 forward_delay 0 \
+                 mcast_snooping 0\nlink set {bridge} up"
             ));
         }
         let mut lines = format!("addr add {}/{} dev {bridge}\n", v4.router, v4.bits);
@@ -136,6 +137,18 @@ impl Segment {
     pub(crate) fn unplug(&self, port: &str) {
         self.namespace.ip(&format!("link set {port} nomaster"));
     }
+}
+
+/// A new hardware address for a bridge, such as `02:00:00:00:00:01`. It is unique in this process.
+///
+/// Each bridge that has both ports and an IP address needs one. Otherwise Linux gives it the lowest
+/// address of its ports, which changes when a port comes or goes. Its neighbours then send to the
+/// previous address for up to a minute.
+#[must_use]
+pub fn bridge_address() -> String {
+    static NEXT: AtomicU32 = AtomicU32::new(1);
+    let [a, b, c, d] = NEXT.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+    format!("02:00:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
 }
 
 /// One end of a cable in a bridge, which connects a machine or a router to the segment.

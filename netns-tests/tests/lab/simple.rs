@@ -4,7 +4,8 @@ use std::net::UdpSocket;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use netns_tests::{Lab, Underlay, captured_udp, hashed_transfer, iperf_tcp, ping};
+use netns_tests::{Lab, Machine, Underlay, captured_udp, hashed_transfer, iperf_tcp, ping};
+use serde_json::Value;
 
 #[test]
 fn machines_reach_each_other_also_after_roaming() {
@@ -32,6 +33,25 @@ fn machines_reach_each_other_also_after_roaming() {
         told["end"]["sum_received"]["bytes"].as_u64().unwrap() > 0,
         "{told}"
     );
+}
+
+#[test]
+fn the_router_keeps_its_hardware_address_when_machines_come_and_go() {
+    let lab = Lab::new();
+    let seen_from = |machine: &Machine| {
+        let router = machine.router();
+        machine.must_ping(router);
+        let neighbour = machine.shell(&format!("ip -json neighbour show {router}"));
+        let neighbour: Value = neighbour.parse().unwrap();
+        neighbour[0]["lladdr"].as_str().unwrap().to_owned()
+    };
+    let a = lab.machine("a");
+    let before = seen_from(&a);
+
+    let b = lab.machine("b");
+    a.unplug();
+
+    assert_eq!(seen_from(&b), before);
 }
 
 #[test]

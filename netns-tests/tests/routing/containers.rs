@@ -5,11 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, OwnEtc, Podman, Process, RESOLVER, Up, wait_until,
+    DEADLINE, Internet, Lab, Machine, OwnEtc, Podman, Process, RESOLVER, Up, bridge_address,
+    wait_until,
 };
 
-/// The bridge and the rules of Docker 27 after `docker run -p 8080:80 -p 5353:53`.
-const DOCKER: &str = "ip link add docker0 up type bridge; ip address add 172.17.0.1/16 dev docker0
+/// The settings and the rules of Docker 27 after `docker run -p 8080:80 -p 5353:53`.
+const DOCKER: &str = "ip address add 172.17.0.1/16 dev docker0
 sysctl -qw net.ipv4.ip_forward=1; sysctl -eqw net.bridge.bridge-nf-call-iptables=1
 iptables-restore <<END
 *filter
@@ -53,6 +54,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Sets up Docker's network with two containers. The first is [`WEB`].
 fn docker(host: &Machine) -> [Machine; 2] {
+    let address = bridge_address();
+    host.ip(&format!(
+        "link add docker0 address {address} up type bridge"
+    ));
     host.shell(DOCKER);
     [2, 3].map(|number| {
         let container = host.container(&format!("c{number}"));

@@ -3,7 +3,8 @@
 use std::net::{IpAddr, UdpSocket};
 
 use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, NatKind, Process, hashed_transfer, peer, wait_until,
+    DEADLINE, Internet, Lab, Machine, NatKind, Process, bridge_address, hashed_transfer, peer,
+    wait_until,
 };
 use nsm_netns_tests::Nsm;
 use rustix::process::Signal;
@@ -62,10 +63,9 @@ fn wired(from: &Machine, to: &Machine, test: impl FnOnce(&Machine, &Machine)) {
     let _managers = [from, to].map(Nsm::start);
     let client = from.container("client");
     let server = to.container("server");
-    server.ip(
-        "link add br0 up type bridge\naddress add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev \
-         br0 nodad",
-    );
+    let address = bridge_address();
+    server.ip(&format!("link add br0 address {address} up type bridge"));
+    server.ip("address add 10.8.0.1/24 dev br0\naddress add fd08::1/64 dev br0 nodad");
     let _agents = [
         agent(
             to,
