@@ -17,7 +17,7 @@ use policy::{Explanation, History, Inventory, Ports, Resource, Table};
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
-use wire::{ChunkId, Name, Revision};
+use wire::{ChunkId, Name};
 
 use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts, without_domain};
 use super::{Replies, Reply};
@@ -332,14 +332,10 @@ fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagRe
 }
 
 fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
-    // A policy is an entry of the ledger, which earlier revisions do not receive.
-    let is_old = machine
-        .revision
-        .is_some_and(|revision| revision < Revision::NINTH);
     let state = match &machine.report {
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
-        _ if is_old => api::PolicyState::OldNode,
+        _ if machine.predates_ledger() => api::PolicyState::OldNode,
         Some(_) => api::PolicyState::Different,
         None => api::PolicyState::Unspecified,
     };
@@ -433,6 +429,7 @@ fn reply(explanation: Explanation, is_set: bool) -> api::AllowedReply {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use wire::Revision;
     use wire::record::PolicyReport;
 
     #[test]

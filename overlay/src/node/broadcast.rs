@@ -268,12 +268,10 @@ impl BroadcastQueries<'_> {
             && self.node.members().invited_count() > BROADCAST_DIALLED_MAX + 1
     }
 
-    /// Whether a peer is known to be too old. Without a session, its report counts first: an
-    /// upgrade replaces that, but not our memory of the last handshake.
+    /// Whether a peer is known to be too old. The revision of a session takes precedence.
     fn predates_broadcast(self, peer: &Peer) -> bool {
-        let reported = || Revision::new(self.node.access().held_report(peer.node)?.revision);
-        let in_handshake = peer.revisions.map(|revisions| revisions.highest());
-        let revision = peer.revision().or_else(reported).or(in_handshake);
+        let advertised = || self.node.access().advertised_revision(peer.node);
+        let revision = peer.revision().or_else(advertised);
         revision.is_some_and(|revision| revision < Revision::SEVENTH)
     }
 

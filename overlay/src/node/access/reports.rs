@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::policy::PolicyFiles;
 use wire::record::{Content, Key, PolicyReport};
-use wire::{Claims, Kind, Name, NodeId, Record, Revision};
+use wire::{Claims, Kind, Name, NodeId, Record, Revision, Revisions};
 
 /// The state of the policy on one machine, as far as this node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +20,16 @@ pub struct MachinePolicy {
     pub report: Option<PolicyReport>,
     /// The highest protocol revision that it supports; `None` if unknown.
     pub revision: Option<Revision>,
+}
+
+impl MachinePolicy {
+    /// Whether it is known to run a version without the ledger, such as 0.2. It then misses what
+    /// upgraded admins decide, including their policies.
+    #[must_use]
+    pub fn predates_ledger(&self) -> bool {
+        self.revision
+            .is_some_and(|revision| revision < Revision::NINTH)
+    }
 }
 
 impl AccessCommands<'_> {
@@ -64,33 +74,36 @@ impl AccessQueries<'_> {
     }
 
     pub(crate) fn machine_policy(self, claims: &Claims) -> MachinePolicy {
-        let revisions = self
-            .node
-            .transport
-            .peers
-            .get(&claims.node)
-            .and_then(|peer| peer.revisions);
-        let in_handshake = revisions.map(|revisions| revisions.highest());
+        let name = claims.name.clone();
 
         // After a downgrade, the last report stays behind.
-        let is_old = in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision());
-        let report = if is_old {
-            None
-        } else {
-            self.held_report(claims.node)
-        };
-        let reported = report
-            .as_ref()
-            .and_then(|report| Revision::new(report.revision));
-
-        // An upgrade replaces the report, but not our memory of the last handshake.
-        let revision = in_handshake.max(reported);
+        let in_handshake = self.revision_in_handshake(claims.node);
+        if in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision()) {
+            return MachinePolicy {
+                name,
+                report: None,
+                revision: in_handshake,
+            };
+        }
 
         MachinePolicy {
-            name: claims.name.clone(),
-            report,
-            revision,
+            name,
+            report: self.held_report(claims.node),
+            revision: self.advertised_revision(claims.node),
         }
+    }
+
+    /// The highest revision that a node has advertised, in its report or in its last handshake.
+    /// After an upgrade, either can be the first to reach us.
+    pub(crate) fn advertised_revision(self, node: NodeId) -> Option<Revision> {
+        let report = self.held_report(node);
+        let reported = report.and_then(|report| Revision::new(report.revision));
+        reported.max(self.revision_in_handshake(node))
+    }
+
+    fn revision_in_handshake(self, node: NodeId) -> Option<Revision> {
+        let peer = self.node.transport.peers.get(&node)?;
+        peer.revisions.map(Revisions::highest)
     }
 
     /// One warning for each group of machines that would not apply a new version with these files
@@ -129,7 +142,7 @@ impl AccessQueries<'_> {
             .map(|(cause, machines)| Warning::PolicyNotApplied { machines, cause })
     }
 
-    pub(crate) fn held_report(self, node: NodeId) -> Option<PolicyReport> {
+    fn held_report(self, node: NodeId) -> Option<PolicyReport> {
         self.node
             .directory
             .registry()

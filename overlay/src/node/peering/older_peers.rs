@@ -3,6 +3,7 @@
 //! They drop our initiations without an answer, so only their records tell us why. We do not dial
 //! them until they are upgraded, or until we have a credential that they can read.
 
+use crate::MachinePolicy;
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
 use crate::peer::Peer;
@@ -45,10 +46,9 @@ impl PeeringQueries<'_> {
     /// miss what upgraded admins decide. The version of a machine that is off may be unknown.
     #[must_use]
     pub fn machines_without_ledger(self) -> Vec<Name> {
-        let is_old = |highest| highest < Revision::NINTH;
         let machines = self.node.access().machine_policies().into_iter();
         machines
-            .filter(|machine| machine.revision.is_some_and(is_old))
+            .filter(MachinePolicy::predates_ledger)
             .map(|machine| machine.name)
             .collect()
     }
@@ -59,17 +59,10 @@ impl PeeringQueries<'_> {
         if needed == Revision::FIRST || peer.is_connected() {
             return None;
         }
-        let highest = self
-            .reported_revision(peer.node)
-            .max(peer.revisions.map(Revisions::highest))?;
+        let highest = self.node.access().advertised_revision(peer.node)?;
         if highest >= needed {
             return None;
         }
         Revisions::new(Revision::LOWEST, highest)
-    }
-
-    /// The highest revision of a node, according to its report.
-    fn reported_revision(self, node: NodeId) -> Option<Revision> {
-        Revision::new(self.node.access().held_report(node)?.revision)
     }
 }

@@ -1,6 +1,6 @@
 //! The DNS records and name servers that admins enter.
 
-use super::lab::Lab;
+use super::lab::{Lab, old_revisions};
 use super::log::{lines, log};
 use super::policy::{self as rules, heal, isolate, reaches};
 use super::service::{name, publish, web};
@@ -9,7 +9,6 @@ use crate::{CommandError, PublishError};
 use policy::dns::{Change, DnsError};
 use problem::Problem;
 use std::time::Duration;
-use wire::{Revision, Revisions};
 
 const SETTLE: Duration = Duration::from_secs(20);
 
@@ -282,7 +281,7 @@ fn a_machine_that_reports_its_upgrade_is_not_called_old_because_of_an_earlier_ha
     // In a large network, the report arrives without a new handshake.
     let b = lab.machines[1].node.members().own_id();
     let peer = lab.machines[0].node.transport.peers.get_mut(&b).unwrap();
-    peer.revisions = Revisions::new(Revision::FIRST, Revision::EIGHTH);
+    peer.revisions = Some(old_revisions());
 
     let peering = lab.machines[0].node.peering();
     assert_eq!(peering.machines_without_ledger(), []);

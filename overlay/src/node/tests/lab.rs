@@ -14,6 +14,7 @@ pub(crate) use dht::{Store, enter_dht, entered, ping_answer, tell};
 pub(crate) use entries::{admission, ledger_of};
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};
+pub(crate) use old::old_revisions;
 
 use crate::fastpath::{Outbound, SegmentBatches};
 use crate::joiner::{JoinError, Joiner};
