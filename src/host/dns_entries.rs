@@ -81,6 +81,10 @@ impl Machine<'_> {
                     applied.domains.extend(Zone::new(&name.full(self.zone)));
                 }
 
+                // An alias without a target stays in the rules, so that its name is not resolved
+                // outside the mesh.
+                let obstacle = obstacle.or_else(|| self.check_target(value).err());
+
                 let kind = Some(value.kind());
                 let value = value.text(self.zone);
                 applied.views.push(DnsEntryView {
@@ -127,13 +131,7 @@ impl Machine<'_> {
         rules: &mut Rules,
     ) -> Result<(), String> {
         self.check_consent(name)?;
-        let zone = self.node.naming().zone();
-        let is_in_use = |name: &Name| {
-            zone.node(name).is_some()
-                || zone.services.contains_key(name)
-                || zone.guests.contains_key(name)
-        };
-        if let Some(name) = name.reserved_name().filter(is_in_use) {
+        if let Some(name) = name.reserved_name().filter(|name| self.is_in_use(name)) {
             return Err(format!("a machine or a service is called {name}"));
         }
         if !name.in_zone().is_none_or(is_answerable) {
@@ -144,6 +142,37 @@ impl Machine<'_> {
         } else {
             Err("a name is too long".to_owned())
         }
+    }
+
+    /// Checks that the target of an alias exists. Otherwise the alias keeps members from getting
+    /// that name, even one whose claim was already on its way to the admin.
+    fn check_target(&self, value: &Value) -> Result<(), String> {
+        let Value::Cname(target) = value else {
+            return Ok(());
+        };
+        let Some(name) = target.reserved_name() else {
+            return Ok(());
+        };
+
+        let entries = &self.node.access().policy().dns;
+        let is_record = entries.reserved_names().any(|record| record == name);
+        let is_in_other_shard = !self.node.naming().zone().knows(&name);
+        if is_record || is_in_other_shard || self.is_in_use(&name) {
+            return Ok(());
+        }
+
+        Err(format!(
+            "nothing is called {name}, and no member can take that name while a CNAME leads to it \
+             (remove the record, and add it again once {name} resolves)"
+        ))
+    }
+
+    /// Whether a machine, a service or a guest has this name.
+    fn is_in_use(&self, name: &Name) -> bool {
+        let zone = self.node.naming().zone();
+        zone.node(name).is_some()
+            || zone.services.contains_key(name)
+            || zone.guests.contains_key(name)
     }
 
     fn add_servers(

@@ -1,6 +1,6 @@
 //! `hopmesh dns` with the real daemon, the C library, dig, and dnsmasq as the name servers.
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, wait_until, with_mount};
+use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, await_output, wait_until, with_mount};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 /// Starts dnsmasq at all addresses of a machine. It resolves the names below `domain` to `address`.
@@ -132,6 +132,27 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
     await_answer(&laptop, &etc, "dig +short ads.example", "203.0.113.1");
     laptop.stop();
     assert_eq!(etc.resolv_conf(), resolv_conf);
+}
+
+#[test]
+fn an_alias_whose_target_has_no_owner_is_reported_with_a_remedy_that_works() {
+    let lab = Lab::new();
+    let [admin, nas] = ["admin", "nas"].map(|name| lab.machine(name));
+    admin.up();
+    nas.join(&admin.invite(&[]));
+    let add_alias = || {
+        let reply = admin.json(&["dns", "add", "films", "CNAME", "media"]);
+        reply["entries"][0]["obstacle"].to_string()
+    };
+
+    let obstacle = add_alias();
+    assert!(obstacle.contains("nothing is called media"), "{obstacle}");
+
+    admin.json(&["dns", "remove", "films"]);
+    await_output(&nas, "publish media --port 8096", "media");
+    await_output(&admin, "services", "media");
+    let obstacle = add_alias();
+    assert!(!obstacle.contains("media"), "{obstacle}");
 }
 
 #[test]
