@@ -34,7 +34,7 @@ const PAGES = {
 const ADMIN_ACTIONS =
   /^(Revoke|Edit tags|Assign|Promote|(Create|Cancel) invite|Add a|Remove|Approve|Review|Undo|Restore)/;
 
-useFeatures();
+await useFeatures();
 const admin = await Tab.open("desk");
 for (const [path, texts] of Object.entries(PAGES)) {
   await admin.load(path, ...texts);
@@ -46,7 +46,7 @@ await viewInSecondTab();
 await hideActionsFromMember();
 await finish();
 
-function useFeatures() {
+async function useFeatures() {
   const policy = readFileSync(new URL("../../../cli/src/web/assets/examples/company.toml", import.meta.url));
   const resources = `\n[[allow]]\nfrom = ["tag:it"]\nto = ["topic:#", "wire:*", "offer:*"]\n`;
   hopmesh("nas", "publish media --port 8096");
@@ -55,6 +55,8 @@ function useFeatures() {
   hopmesh("gateway", "exit offer");
   hopmesh("desk", "publish wiki --port 8080 --https");
   hopmesh("desk", "invite --uses 20 --ephemeral --tag ci --expires 7d");
+  // An alias reserves its target for the owner that the admin knows at that moment.
+  await eventually(() => assert(hopmesh("desk", "services").services.some(({ name }) => name === "media")));
   hopmesh("desk", "dns add films CNAME media");
   hopmesh("desk", "dns forward corp.example workshop");
   hopmesh("desk", "share demo --port 8080");
