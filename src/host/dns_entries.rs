@@ -144,8 +144,8 @@ impl Machine<'_> {
         }
     }
 
-    /// Checks that the target of an alias exists. Otherwise the alias keeps members from getting
-    /// that name, even one whose claim was already on its way to the admin.
+    /// Checks that the target of an alias exists. If it does not, the alias reserves that name,
+    /// even against a member whose claim was already on its way to the admin.
     fn check_target(&self, value: &Value) -> Result<(), String> {
         let Value::Cname(target) = value else {
             return Ok(());
@@ -162,8 +162,8 @@ impl Machine<'_> {
         }
 
         Err(format!(
-            "nothing is called {name}, and no member can take that name while a CNAME leads to it \
-             (remove the record, and add it again once {name} resolves)"
+            "the target {name} does not exist (if a member's service should have that name, an \
+             admin must reserve it with `hopmesh delegate`)"
         ))
     }
 

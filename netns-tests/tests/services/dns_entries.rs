@@ -1,6 +1,8 @@
 //! `hopmesh dns` with the real daemon, the C library, dig, and dnsmasq as the name servers.
 
-use netns_tests::{DEADLINE, Lab, Machine, OwnEtc, Process, await_output, wait_until, with_mount};
+use netns_tests::{
+    DEADLINE, Echo, Lab, Machine, OwnEtc, Process, await_output, wait_until, with_mount,
+};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 /// Starts dnsmasq at all addresses of a machine. It resolves the names below `domain` to `address`.
@@ -135,24 +137,27 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
 }
 
 #[test]
-fn an_alias_whose_target_has_no_owner_is_reported_with_a_remedy_that_works() {
+fn an_alias_without_a_target_is_reported_until_an_admin_delegates_the_name() {
     let lab = Lab::new();
     let [admin, nas] = ["admin", "nas"].map(|name| lab.machine(name));
-    admin.up();
-    nas.join(&admin.invite(&[]));
-    let add_alias = || {
-        let reply = admin.json(&["dns", "add", "films", "CNAME", "media"]);
-        reply["entries"][0]["obstacle"].to_string()
-    };
+    let server = format!("@{}", admin.up().v4);
+    let address = nas.join(&admin.invite(&[])).v4;
+    let _media = Echo::start(&nas, 8096);
 
-    let obstacle = add_alias();
-    assert!(obstacle.contains("nothing is called media"), "{obstacle}");
+    let added = admin.json(&["dns", "add", "films", "CNAME", "media"]);
+    let obstacle = added["entries"][0]["obstacle"].to_string();
+    assert!(obstacle.contains("media does not exist"), "{added}");
 
-    admin.json(&["dns", "remove", "films"]);
+    admin.json(&["delegate", "nas", "media"]);
     await_output(&nas, "publish media --port 8096", "media");
-    await_output(&admin, "services", "media");
-    let obstacle = add_alias();
-    assert!(!obstacle.contains("media"), "{obstacle}");
+    wait_until("films leads to nas", DEADLINE, || {
+        let answer = admin.run(&["dig", "+short", &server, "films.home.internal"]);
+        answer.stdout.find(&address.to_string())
+    });
+
+    let listed = admin.json(&["dns"]);
+    assert_eq!(listed["entries"][0]["name"], "films.home.internal");
+    assert!(listed["entries"][0]["obstacle"].is_null(), "{listed}");
 }
 
 #[test]
