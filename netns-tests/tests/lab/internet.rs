@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
 use netns_tests::{
-    Fault, Internet, LinkConditions, Machine, NatKind, Outside, Plan, Underlay, hears, mapping,
-    ping, wait_until,
+    DEADLINE, Fault, Internet, LinkConditions, Machine, NatKind, Outside, Plan, Underlay, hears,
+    mapping, ping, wait_until,
 };
 
 fn address(machine: &Machine) -> IpAddr {
@@ -24,6 +24,13 @@ fn reaches(from: &Machine, to: &Machine) -> bool {
     ])
     .code
         == Some(0)
+}
+
+/// Waits until a ping is answered. A single ping is not enough after an outage, because the kernel
+/// repeats an unanswered request for a neighbour's address only after a second.
+fn await_reply(from: &Machine, to: &Machine) {
+    let what = format!("{} reaches {}", from.name(), to.name());
+    wait_until(&what, DEADLINE, || reaches(from, to).then_some(()));
 }
 
 #[test]
@@ -61,23 +68,35 @@ fn pulled_cables_and_cut_routes_carry_nothing_until_restored() {
     let c = internet.public("c");
     let home = internet.home(NatKind::PortRestricted);
     let inside = home.machine("inside");
+
     internet.cut(&a, &b);
     internet.cut(&home, &b);
     assert!(!reaches(&a, &b) && !reaches(&b, &a) && !reaches(&inside, &b));
-    assert!(reaches(&a, &c) && reaches(&c, &b) && reaches(&inside, &a));
+    await_reply(&a, &c);
+    await_reply(&c, &b);
+    await_reply(&inside, &a);
+
     internet.mend(&a, &b);
     internet.mend(&home, &b);
-    assert!(reaches(&a, &b) && reaches(&inside, &b));
+    await_reply(&a, &b);
+    await_reply(&inside, &b);
+
     home.unplug();
     assert!(!reaches(&inside, &a));
     home.plug();
+    await_reply(&inside, &a);
+
     b.unplug();
-    assert!(reaches(&inside, &a) && !reaches(&a, &b));
+    assert!(!reaches(&a, &b));
+    await_reply(&inside, &a);
     b.plug();
+    await_reply(&a, &b);
+
     inside.unplug();
-    assert!(reaches(&a, &b) && !reaches(&inside, &a));
+    assert!(!reaches(&inside, &a));
+    await_reply(&a, &b);
     inside.plug();
-    assert!(reaches(&inside, &a));
+    await_reply(&inside, &a);
 }
 
 #[test]
