@@ -29,8 +29,7 @@ fn reaches(from: &Machine, to: &Machine) -> bool {
 /// Waits until a ping is answered. A single ping is not enough after an outage, because the kernel
 /// repeats an unanswered request for a neighbour's address only after a second.
 fn await_reply(from: &Machine, to: &Machine) {
-    let what = format!("{} reaches {}", from.name(), to.name());
-    wait_until(&what, DEADLINE, || reaches(from, to).then_some(()));
+    from.await_ping(address(to), DEADLINE);
 }
 
 #[test]
