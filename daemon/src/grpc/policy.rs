@@ -35,7 +35,8 @@ impl api::policy_server::Policy for ControlThread {
         let policy = self.policy().await?;
         let id = call.into_inner().version;
         let files = if id.is_empty() {
-            current_files(&policy)?.clone()
+            let signed = policy.signed.as_deref().cloned();
+            signed.ok_or_else(|| status(CommandError::PolicyMissing))?
         } else {
             files_of(&policy.history.with(&policy.void), &id)?
         };

@@ -72,7 +72,10 @@ pub struct PolicyView {
     pub void: Vec<PolicyVersion>,
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
-    /// The rules in them.
+    /// The files that admins have signed: `files` without this node's holds. Every change starts
+    /// from these, because a hold is local, and hides later rules.
+    pub signed: Option<Arc<PolicyFiles>>,
+    /// The rules in `files`.
     pub document: Arc<Document>,
     /// The DNS entries in them.
     pub dns: Arc<Entries>,
@@ -208,7 +211,7 @@ impl Access {
 
         let ledger = &members.ledger;
         let history = Arc::new(History::new(ledger.verdict().versions.clone()));
-        let (mut files, conflicts) = history.merged(&history.heads());
+        let (signed, conflicts) = history.merged(&history.heads());
         self.policy.void = ledger.void_versions().collect();
         self.policy.history = history.clone();
 
@@ -216,7 +219,7 @@ impl Access {
         // void rules never give way to the absence of rules.
         let in_records = members.importer.highest_void_version(ledger);
         let void = self.policy.void.iter().map(|version| version.header.number);
-        let void = void.chain(in_records.filter(|_| files.contains_key(RULES)));
+        let void = void.chain(in_records.filter(|_| signed.contains_key(RULES)));
         let latest = history.latest_number();
         self.policy.is_outdated = void.chain(latest).max() < self.required;
         if self.policy.is_outdated {
@@ -229,8 +232,9 @@ impl Access {
         let is_covered = |name: &str| changed.as_ref().is_none_or(|it| it.contains(name));
         let held = ledger.held_versions();
         let with_void = history.with(&self.policy.void);
+        let mut files = self.policy.signed.insert(Arc::new(signed)).clone();
         for version in &held {
-            files = files::intersection(&files, &with_void.files(version), is_covered);
+            files = files::intersection(&files, &with_void.files(version), is_covered).into();
         }
 
         let required = latest.or(self.required.map(|_| 0));
@@ -242,7 +246,7 @@ impl Access {
         true
     }
 
-    fn apply(&mut self, files: PolicyFiles, conflicts: &[String]) {
+    fn apply(&mut self, files: Arc<PolicyFiles>, conflicts: &[String]) {
         let conflict = |file: &String| Problem::PolicyConflict { file: file.clone() };
         self.file_problems = conflicts.iter().map(conflict).collect();
         let document = Document::parse(files::rules(&files));
@@ -257,7 +261,7 @@ impl Access {
         }));
         self.rego.handle_documents(files::rego(&files));
         self.policy.dns = Arc::new(Entries::read(&files));
-        self.policy.files = Some(Arc::new(files));
+        self.policy.files = Some(files);
         self.is_inventory_old = true;
     }
 

@@ -110,6 +110,7 @@ impl BroadcastCommands<'_> {
         self.node
             .access_mut()
             .change_files(|current| files::with(current, BROADCAST_FILE, text), now)
+            .map(drop)
     }
 
     /// Sets whether the machine's owner lets it take part in broadcast.

@@ -147,14 +147,9 @@ impl Node {
         if self.allows_provisional()? == is_allowed {
             return Ok(());
         }
-        let current = self.access().policy().files.clone().unwrap_or_default();
-        let files = files::with(
-            &current,
-            PROVISIONAL_OFF,
-            if is_allowed { "" } else { "yes\n" },
-        );
-        let parents = self.access.policy().history.heads();
-        self.access_mut().set_policy(&files, parents, now).map(drop)
+        let text = if is_allowed { "" } else { "yes\n" };
+        let change = |current: &_| files::with(current, PROVISIONAL_OFF, text);
+        self.access_mut().change_files(change, now).map(drop)
     }
 
     /// The problem of this machine, if it is provisional and others refuse it or soon will.

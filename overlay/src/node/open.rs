@@ -9,6 +9,7 @@ use crate::state::{Network, StateFile};
 use std::collections::BTreeSet;
 use std::time::Instant;
 use wire::open::Listing;
+use wire::policy::PolicyFiles;
 use wire::{Admission, Invite, NodeId};
 
 /// The state of admission to an open network.
@@ -126,16 +127,12 @@ impl Node {
         if settings == self.membership.settings() {
             return Ok(());
         }
-        let mut files = self
-            .access()
-            .policy()
-            .files
-            .as_deref()
-            .cloned()
-            .ok_or(CommandError::PolicyMissing)?;
-        settings.write(&mut files);
-        let parents = self.access.policy().history.heads();
-        self.access_mut().set_policy(&files, parents, now).map(drop)
+        let change = |current: &PolicyFiles| {
+            let mut files = current.clone();
+            settings.write(&mut files);
+            files
+        };
+        self.access_mut().change_files(change, now).map(drop)
     }
 
     /// Signs the first policy of a new open network, or renews a lease that has run out while we

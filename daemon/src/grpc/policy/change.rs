@@ -37,10 +37,10 @@ pub(super) struct Tested {
 impl ControlThread {
     pub(super) async fn test_change(&self, change: api::PolicyChange) -> Result<Tested, Status> {
         let policy = self.policy().await?;
-        let current = policy.files.clone().unwrap_or_default();
+        let current = policy.signed.clone().unwrap_or_default();
         let files = apply(&change, &current).await?;
         let documents = [
-            policy.document.clone(),
+            Arc::new(Document::parse(files::rules(&current)).unwrap_or_default()),
             Arc::new(Document::parse(files::rules(&files)).map_err(invalid)?),
         ];
 

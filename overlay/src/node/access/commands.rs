@@ -52,6 +52,24 @@ impl AccessCommands<'_> {
         Ok(ChunkId(entry.0))
     }
 
+    /// Signs and publishes a version of the policy with the result of `change`, unless that changes
+    /// no file and merges no versions. Returns whether a file has changed.
+    pub(crate) fn change_files(
+        &mut self,
+        change: impl FnOnce(&PolicyFiles) -> PolicyFiles,
+        now: Instant,
+    ) -> Result<bool, CommandError> {
+        let current = self.node.access().files_to_change()?;
+        let changed = change(&current);
+
+        let is_changed = changed != *current;
+        let parents = self.node.access().policy().history.heads();
+        if is_changed || parents.len() > 1 {
+            self.set_policy(&changed, parents, now)?;
+        }
+        Ok(is_changed)
+    }
+
     /// Replaces the tags of a node or guest. Returns its name.
     ///
     /// # Errors
@@ -82,13 +100,9 @@ impl AccessCommands<'_> {
         }
 
         let guest = self.node.naming().select_guest(selector)?;
-        let PolicyView { history, files, .. } = self.node.access().policy().clone();
-        let files = files.unwrap_or_default();
-        if files::guest_tags(&files, &guest.name, &guest.addresses()) != tags {
-            let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
-            let file = files::of_guest(&guest.name, &guest.addresses());
-            self.set_policy(&files::with(&files, &file, &text), history.heads(), now)?;
-        }
+        let text: String = tags.iter().map(|tag| format!("{tag}\n")).collect();
+        let file = files::of_guest(&guest.name, &guest.addresses());
+        self.change_files(|files| files::with(files, &file, &text), now)?;
         Ok(format!("{}@{}", guest.name, guest.host_name))
     }
 
@@ -131,6 +145,16 @@ impl<'a> AccessQueries<'a> {
         self.node.access.policy()
     }
 
+    /// The files from which this admin's next version starts.
+    pub(super) fn files_to_change(self) -> Result<Arc<PolicyFiles>, CommandError> {
+        self.node.membership.must_be_admin()?;
+        match &self.policy().signed {
+            Some(files) if !self.policy().is_outdated => Ok(files.clone()),
+            // A new version would replace rules that we have never seen.
+            Some(_) | None => Err(CommandError::PolicyMissing),
+        }
+    }
+
     pub(crate) fn tags_of(self, selector: &str) -> Result<Vec<Name>, CommandError> {
         if !self.node.naming().is_guest(selector) {
             return Ok(self
@@ -140,7 +164,7 @@ impl<'a> AccessQueries<'a> {
                 .tags);
         }
         let guest = self.node.naming().select_guest(selector)?;
-        let files = self.policy().files.clone().unwrap_or_default();
+        let files = self.policy().signed.clone().unwrap_or_default();
         Ok(files::guest_tags(&files, &guest.name, &guest.addresses()))
     }
 

@@ -1,4 +1,4 @@
-//! Admins' changes of DNS entries and of other settings, which are files of the policy.
+//! Admins' changes of DNS entries, which are files of the policy.
 
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
@@ -6,51 +6,19 @@ use crate::node::CommandError;
 use policy::dns::{Change, DnsError, Server, Value};
 use std::time::Instant;
 use wire::Name;
-use wire::policy::PolicyFiles;
 
 impl AccessCommands<'_> {
-    /// Signs and publishes a version of the policy with other files, unless they are the same.
-    pub(crate) fn change_files(
-        &mut self,
-        change: impl FnOnce(&PolicyFiles) -> PolicyFiles,
-        now: Instant,
-    ) -> Result<(), CommandError> {
-        self.node.membership.must_be_admin()?;
-        let policy = self.node.access().policy().clone();
-        if policy.is_outdated {
-            // A new version would replace rules that we have never seen.
-            return Err(CommandError::PolicyMissing);
-        }
-
-        let current = policy.files.ok_or(CommandError::PolicyMissing)?;
-        let changed = change(&current);
-        if changed != *current {
-            self.set_policy(&changed, policy.history.heads(), now)?;
-        }
-        Ok(())
-    }
-
     /// Signs and publishes a version of the policy with this change, unless it changes nothing.
     ///
     /// # Errors
     /// [`CommandError`]; the entries are unchanged.
     pub fn change_dns(&mut self, mut change: Change, now: Instant) -> Result<(), CommandError> {
-        self.node.membership.must_be_admin()?;
-        let policy = self.node.access().policy().clone();
-        if policy.is_outdated {
-            // A new version would replace rules that we have never seen.
-            return Err(CommandError::PolicyMissing);
-        }
-        let files = policy.files.ok_or(CommandError::PolicyMissing)?;
+        let files = self.node.access().files_to_change()?;
+        let dns = self.node.access().policy().dns.clone();
 
         match &mut change {
             Change::Add(name, _) => {
-                let is_new = |name: &Name| {
-                    policy
-                        .dns
-                        .reserved_names()
-                        .all(|reserved| reserved != *name)
-                };
+                let is_new = |name: &Name| dns.reserved_names().all(|reserved| reserved != *name);
                 if let Some(name) = name.reserved_name().filter(is_new) {
                     self.node.naming.must_be_free(&name, self.node.members())?;
                 }
@@ -72,12 +40,7 @@ impl AccessCommands<'_> {
             self.node
                 .with_naming(|naming, context| naming.attest_owner(name, context), now);
         }
-
-        let parents = policy.history.heads();
-        if changed != *files || parents.len() > 1 {
-            self.set_policy(&changed, parents, now)?;
-        }
-        Ok(())
+        self.change_files(|_| changed, now).map(drop)
     }
 }
 

@@ -66,18 +66,8 @@ impl LoginCommands<'_> {
 
     /// Returns whether the file had another text.
     fn replace_file(&mut self, name: &str, text: &str, now: Instant) -> Result<bool, CommandError> {
-        self.node.membership.must_be_admin()?;
-        let policy = self.node.access().policy().clone();
-        // A new version would replace rules that we have never seen.
-        let present = policy.files.filter(|_| !policy.is_outdated);
-        let present = present.ok_or(CommandError::PolicyMissing)?;
-
-        let changed = files::with(&present, name, text);
-        let parents = policy.history.heads();
-        if changed != *present || parents.len() > 1 {
-            self.node.access_mut().set_policy(&changed, parents, now)?;
-        }
-        Ok(changed != *present)
+        let change = |present: &_| files::with(present, name, text);
+        self.node.access_mut().change_files(change, now)
     }
 
     /// Confirms the machine that shows these values. Returns the request to send, unless this node

@@ -329,6 +329,7 @@ impl NamingCommands<'_> {
         self.node
             .access_mut()
             .change_files(|files| change.apply(files), now)
+            .map(drop)
     }
 }
 

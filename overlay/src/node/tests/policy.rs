@@ -3,11 +3,11 @@
 use super::lab::{Lab, any_member};
 use crate::limits::REJECTIONS_MAX;
 use crate::state::StateFile;
-use crate::{CommandError, DropReason, GuestRequest, InviteRequest};
+use crate::{CommandError, DropReason, GuestRequest, InviteRequest, Node};
 use policy::files::{self, RULES};
-use policy::{Ports, RegoResult};
+use policy::{Ports, RegoResult, dns};
 use problem::Problem;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use wire::icmp::Unreachable;
 use wire::{GuestKey, Name, SplitMix64};
 
@@ -33,7 +33,7 @@ pub(super) fn publish_file(
     text: &str,
 ) -> Result<(), CommandError> {
     let policy = lab.machines[at].node.access().policy().clone();
-    let files = files::with(&policy.files.unwrap_or_default(), name, text);
+    let files = files::with(&policy.signed.unwrap_or_default(), name, text);
     let outcome = lab.command(at, |node, now| {
         node.access_mut()
             .set_policy(&files, policy.history.heads(), now)
@@ -405,6 +405,49 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     lab.command(0, |node, now| node.dismiss(&[], now)).unwrap();
     lab.run(SECOND);
     assert!(reaches(&mut lab, 0, 2));
+}
+
+#[test]
+fn no_setting_that_an_admin_changes_spreads_its_hold() {
+    let mut lab = Lab::with_two_admins();
+    let phone = super::guest::request("phone", 1, None);
+    lab.command(2, |node, now| node.naming_mut().add_guest(phone, now))
+        .unwrap();
+    lab.run(5 * SECOND);
+    isolate(&mut lab, 0);
+    publish(&mut lab, 1, &only(&[])).unwrap();
+    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    let rules = only(&["node:a", "node:c"]);
+    publish(&mut lab, 0, &rules).unwrap();
+    heal(&mut lab);
+
+    // The member has applied the void version, and now becomes an admin.
+    lab.command(0, |node, now| node.promote("c", now)).unwrap();
+    lab.run(5 * SECOND);
+    assert!(holds_a_version(&lab, 2));
+    assert_ne!(document(&lab, 2), rules);
+
+    let changes: [fn(&mut Node, Instant) -> Result<(), CommandError>; 5] = [
+        |node, now| {
+            let record = dns::Change::Add("note".parse().unwrap(), "TXT x".parse().unwrap());
+            node.access_mut().change_dns(record, now)
+        },
+        |node, now| {
+            let tagged = node.access_mut().tag("phone", vec![name("x")], now);
+            tagged.map(drop)
+        },
+        |node, now| node.broadcast_mut().switch_broadcast(true, now),
+        |node, now| node.allow_provisional(false, now),
+        |node, now| node.naming_mut().approve_exit("a", true, now).map(drop),
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        lab.command(2, change).unwrap();
+        lab.run(2 * SECOND);
+        let history = &lab.machines[0].node.access().policy().history;
+        let latest = history.versions()[0];
+        assert_eq!(history.versions().len(), number + 2);
+        assert_eq!(files::rules(&history.files(latest)), rules, "{number}");
+    }
 }
 
 #[test]
