@@ -517,6 +517,12 @@ impl Decision {
     pub fn is_removal(&self) -> bool {
         self.kind().is_removal()
     }
+
+    /// Whether it takes access away, and gives none. A full ledger must not prevent that.
+    #[must_use]
+    pub fn only_takes_access(&self) -> bool {
+        self.kind().only_takes_access()
+    }
 }
 
 /// Encodes a prefix as in a credential.

@@ -16,6 +16,12 @@ pub const ITEMS_MAX: usize = 32;
 pub const LEDGER_SIZE_MAX: usize = 96 << 20;
 /// Bytes of the entries of one admin: about 100,000 admissions.
 pub const ADMIN_SIZE_MAX: usize = 40 << 20;
+/// The last bytes of both limits, which an admin uses only to take access away: enough for about
+/// 1,000 revocations.
+pub const REMOVAL_RESERVE: usize = 512 << 10;
+/// The last bytes that an admin uses for no version of the policy, so that long policies do not stop
+/// its other work: enough for about 4,000 more entries.
+pub const POLICY_RESERVE: usize = 2 << 20;
 /// Concurrent entries of one admin. Each restored backup adds one, until the admin has caught up.
 pub const BRANCHES_MAX: usize = 16;
 /// Entries of a former admin beyond its cut. They count for nothing, but admins must learn that a

@@ -74,10 +74,10 @@ impl Limit {
             ),
             Self::OwnEntries => (
                 format!(
-                    "This admin has signed {used_mb} MiB of at most {max_mb}. Beyond that, it can \
-                     take no decisions."
+                    "This admin has signed {used_mb} MiB of at most {max_mb}. Near that limit, it \
+                     can only take access away."
                 ),
-                "Make another machine an admin, and use that one.",
+                "Give it new keys with `hopmesh rotate-key`, or use another admin.",
             ),
             Self::Invites => (
                 format!(

@@ -54,6 +54,7 @@ fn for_command(error: &CommandError) -> Option<String> {
             "`hopmesh status` and `hopmesh log` show the IDs of entries"
         }
         CommandError::AmbiguousEntry(..) => "enter more characters from `hopmesh log --json`",
+        CommandError::LedgerFull => "`hopmesh status` names the limit, and what helps",
         CommandError::LedgerMissing => "try again when it is connected to another machine",
         CommandError::Unconfirmed(..) => "try again when `hopmesh machines` shows it as a member",
         CommandError::Revoked => "`hopmesh status` says how it can return",

@@ -86,6 +86,12 @@ impl Kind {
         matches!(self, Self::Leave | Self::Upgraded)
     }
 
+    /// See [`Decision::only_takes_access`].
+    pub(crate) fn only_takes_access(self) -> bool {
+        (self.is_removal() && self != Self::Policy)
+            || matches!(self, Self::End | Self::Leave | Self::NetworkKey)
+    }
+
     /// See [`Decision::is_removal`].
     pub(crate) fn is_removal(self) -> bool {
         matches!(

@@ -9,7 +9,7 @@ use super::{Changes, Ledger};
 use crate::decision::Kind;
 use crate::entry::Body;
 use crate::graph::Position;
-use crate::limits::{PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX};
+use crate::limits::{PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX, POLICY_RESERVE, REMOVAL_RESERVE};
 use crate::{Decision, Entry, Statement};
 
 /// Why a decision is not written.
@@ -18,7 +18,7 @@ pub enum WriteError {
     /// The statement needs more than [`PARTS_MAX`] entries.
     #[error("the decision is too long")]
     TooLong,
-    /// Other nodes would store no more entries of this signer.
+    /// The signer has no room left, or only the reserve for more urgent decisions.
     #[error("the ledger is full")]
     Full,
 }
@@ -41,7 +41,8 @@ impl Ledger {
         if count > PARTS_MAX {
             return Err(WriteError::TooLong);
         }
-        let needed = (2 * count + self.graph().heads().len()) * ENTRY_LENGTH_MAX;
+        let needed = (2 * count + self.graph().heads().len()) * ENTRY_LENGTH_MAX
+            + reserve_beyond(statement.decision.kind());
         if signer != self.scope().root_id() && self.room_of(&signer) < needed {
             return Err(WriteError::Full);
         }
@@ -195,5 +196,16 @@ impl Ledger {
             setbacks: true,
         };
         *self = earlier;
+    }
+}
+
+/// The room that a decision must leave for more urgent ones, in bytes.
+fn reserve_beyond(kind: Kind) -> usize {
+    if kind.only_takes_access() {
+        0
+    } else if kind == Kind::Policy {
+        POLICY_RESERVE
+    } else {
+        REMOVAL_RESERVE
     }
 }

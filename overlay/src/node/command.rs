@@ -209,8 +209,9 @@ pub enum CommandError {
     /// Several ids of entries begin with this prefix.
     #[error("several entry IDs begin with {0:?}: enter more characters")]
     AmbiguousEntry(String),
-    /// Other nodes would store no more entries of this admin.
-    #[error("the ledger has no room for further decisions of this admin")]
+    /// This admin has used up its room in the ledger, or all but the reserve for more urgent
+    /// decisions.
+    #[error("the ledger has no room for further decisions of this kind by this admin")]
     LedgerFull,
     /// This node lacks the entry on which its own membership rests.
     #[error("this machine has not received the ledger yet")]

@@ -98,7 +98,15 @@ impl Membership {
         if !is_command && !self.entries.budget.take(UNASKED_ENTRY_RATE, 1, context.now) {
             return Err(CommandError::LedgerFull);
         }
-        self.sign(decision, cause, context)
+
+        // The root key's entries have no limit.
+        let may_use_root = decision.only_takes_access() && self.root_key().is_ok();
+        match self.sign(decision.clone(), cause.clone(), context) {
+            Err(CommandError::LedgerFull) if may_use_root => {
+                self.decide_as_root(decision, cause, context)
+            }
+            signed => signed,
+        }
     }
 
     /// Whether the budget allows this many entries without a command.

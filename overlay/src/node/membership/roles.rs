@@ -119,10 +119,14 @@ impl Membership {
             return self.decide_all_as_root(decisions, context);
         }
 
-        // The admission keeps the use of its invite spent, and its name in the log.
+        // The admission keeps the use of its invite spent, and its name in the log. The revocation
+        // holds without it.
         let claims = self.members.credentials(&node);
         if claims.is_some_and(|claims| !claims.roles.is_public()) {
-            self.record(node, &self.command(), context)?;
+            match self.record(node, &self.command(), context) {
+                Ok(_) | Err(CommandError::LedgerFull) => {}
+                Err(error) => return Err(error),
+            }
         }
 
         let machine = match self.waiting_admission(node) {
