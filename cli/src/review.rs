@@ -33,7 +33,7 @@ pub(super) enum Command {
             Machines then stop enforcing a void revocation, so the revoked machine can return. On \
             a machine that is not an admin, this applies only to that machine.")]
     Dismiss {
-        /// ID of each entry, from `hopmesh status`
+        /// ID of each entry, from `hopmesh status`; `damage` for entries that were lost on disk
         #[arg(value_name = "ID", required_unless_present = "all")]
         entries: Vec<String>,
         /// Dismiss all decisions that do not hold
@@ -99,6 +99,7 @@ fn approve_entry(
 }
 
 fn dismiss(request: api::DismissRequest, context: &mut Context<'_>) -> Result<(), Failure> {
+    let is_damage = request.entries == ["damage"];
     let reply = client::call(context, async |client| {
         client.membership().dismiss(request).await
     })?;
@@ -110,6 +111,7 @@ fn dismiss(request: api::DismissRequest, context: &mut Context<'_>) -> Result<()
     };
     let line = match reply.count {
         0 => "There is nothing to dismiss.".to_owned(),
+        _ if is_damage => "This machine uses its ledger again, as it is now.".to_owned(),
         1 => format!("Dismissed 1 decision{scope}."),
         count => format!("Dismissed {count} decisions{scope}."),
     };

@@ -1,5 +1,6 @@
 //! One node's ledger: its entries, their verdict, and its holds.
 
+mod doubt;
 mod holds;
 mod queries;
 mod storing;
@@ -111,6 +112,8 @@ pub struct Ledger {
     holds: holds::Holds,
     /// Our own entries that are not on disk yet. No other node may see them.
     unsaved: Vec<Position>,
+    /// `Some` after entries were lost on disk.
+    doubt: Option<doubt::Doubt>,
 }
 
 impl Ledger {
@@ -124,16 +127,27 @@ impl Ledger {
             size: 0,
             holds: holds::Holds::default(),
             unsaved: vec![],
+            doubt: None,
         }
     }
 
-    /// Reads a stored ledger, and judges it from scratch. Skips what is malformed.
+    /// Reads a stored ledger, and judges it from scratch. If entries were lost, the result is
+    /// [in doubt](Self::is_in_doubt).
     #[must_use]
     pub fn restore(scope: Scope, stored: &StoredLedger) -> Self {
         let network = scope.network();
-        let parse = |bytes| Entry::parse_unverified(bytes, &network).ok();
+        let mut has_loss = false;
+        let parse = |bytes| {
+            let entry = Entry::parse_unverified(bytes, &network).ok();
+            has_loss |= entry.is_none();
+            entry
+        };
+
         let mut ledger = Self::new(scope);
-        ledger.load(stored.entries().filter_map(parse));
+        let detached = ledger.load(stored.entries().filter_map(parse));
+        if has_loss {
+            ledger.begin_doubt(detached);
+        }
         ledger.count_void_entries();
 
         let voided = ledger.graph().positions_of(stored.voided());
@@ -146,14 +160,19 @@ impl Ledger {
     }
 
     /// Stores entries that come after their parents, whatever the limits, and then judges them.
-    pub(crate) fn load(&mut self, entries: impl Iterator<Item = Entry>) {
+    /// Returns those whose parents are missing.
+    pub(crate) fn load(&mut self, entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
+        let mut detached = vec![];
         for entry in entries {
-            if !self.contains(&entry.id()) && self.has_parents_of(&entry) {
+            if !self.has_parents_of(&entry) {
+                detached.push(entry);
+            } else if !self.contains(&entry.id()) {
                 let statement = self.graph().statement_of(&entry);
                 self.store(&entry, statement.as_ref());
             }
         }
         self.settle();
+        detached
     }
 
     /// The form for the disk.
@@ -161,6 +180,9 @@ impl Ledger {
     pub fn stored(&self) -> StoredLedger {
         let mut stored = StoredLedger::of(self.entries().map(|it| it.encode()));
         stored.push_voided(self.voided());
+        if let Some(doubt) = &self.doubt {
+            doubt.append_to(&mut stored);
+        }
         stored
     }
 

@@ -2,11 +2,18 @@
 //!
 //! A byte string is an entry, and comes after its parents. An array lists the removals that this
 //! node has applied and that have become void, and replaces the list before it.
+//!
+//! An empty byte string stands for entries that were lost. Only then may an entry lack its parents.
+
+use std::collections::BTreeSet;
 
 use minicbor::Decoder;
 use minicbor::bytes::ByteSlice;
 use minicbor::data::Type;
-use wire::{EntryId, cbor};
+use wire::ledger::ENTRY_LENGTH_MAX;
+use wire::{EntryId, NetworkId, cbor};
+
+use crate::Entry;
 
 /// A ledger on disk, or a part that continues one. Its entries are not verified again.
 ///
@@ -51,6 +58,32 @@ impl StoredLedger {
         })
     }
 
+    /// Collects every entry that still verifies in damaged files, and notes that others were lost.
+    pub fn salvage(files: impl IntoIterator<Item: AsRef<[u8]>>, network: &NetworkId) -> Self {
+        let mut stored = Self::default();
+        stored.push_loss();
+
+        let mut found = BTreeSet::new();
+        for file in files {
+            let file = file.as_ref();
+            let candidates = (0..file.len()).filter_map(|at| entry_at(&file[at..], network));
+            for entry in candidates {
+                if !found.contains(&entry.id())
+                    && let Ok(entry) = entry.verified()
+                {
+                    found.insert(entry.id());
+                    stored.push(&entry.encode());
+                }
+            }
+        }
+        stored
+    }
+
+    /// Notes that entries were lost.
+    pub(crate) fn push_loss(&mut self) {
+        self.push(&[]);
+    }
+
     /// Appends an encoded entry.
     pub fn push(&mut self, entry: &[u8]) {
         self.bytes.extend(cbor::encode(&<&ByteSlice>::from(entry)));
@@ -90,6 +123,13 @@ impl StoredLedger {
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
+}
+
+/// The entry with which these bytes begin. Its signature is not verified.
+fn entry_at(bytes: &[u8], network: &NetworkId) -> Option<Entry> {
+    let mut decoder = Decoder::new(&bytes[..bytes.len().min(ENTRY_LENGTH_MAX)]);
+    let _body_and_signature: (&ByteSlice, &ByteSlice) = decoder.decode().ok()?;
+    Entry::parse_unverified(&bytes[..decoder.position()], network).ok()
 }
 
 /// The first form of the file was a pair of arrays: the entries, and the void removals. Without

@@ -1,5 +1,6 @@
 //! What the tests share. Machines and signers have names, from which their keys are derived.
 
+mod damage;
 mod exchange;
 mod histories;
 mod import;

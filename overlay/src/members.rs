@@ -35,7 +35,7 @@ pub(crate) enum Status {
     /// A member.
     Member,
     /// It may exchange entries and records, but no packets; see [`Standing::Undecided`] and
-    /// [`Standing::Suspended`].
+    /// [`Standing::Suspended`]. All members have this status while our ledger is in doubt.
     Undecided,
     /// It gets no session.
     Refused,
@@ -208,6 +208,14 @@ impl Members {
         changes.setbacks |= setbacks;
     }
 
+    /// Accepts the verdict of a ledger that was in doubt.
+    pub(crate) fn end_doubt(&mut self) {
+        self.ledger.end_doubt();
+        let nodes: Vec<NodeId> = self.known.keys().copied().collect();
+        nodes.into_iter().for_each(|node| self.review(node));
+        self.refresh();
+    }
+
     /// A number that changes with the claims or the status of any node, and with the users.
     pub(crate) fn version(&self) -> u64 {
         self.version
@@ -336,10 +344,12 @@ impl Members {
             }
             (Standing::Refused | Standing::Pending(_) | Standing::PendingInRecords, _) => false,
         };
-        if is_member {
-            Status::Member
-        } else {
+        if !is_member {
             Status::Refused
+        } else if self.ledger.is_in_doubt() {
+            Status::Undecided
+        } else {
+            Status::Member
         }
     }
 }
@@ -361,19 +371,21 @@ impl Members {
             .unwrap_or(self.credential().claims())
     }
 
-    /// Whether our ledger lacks the entry on which our own membership rests. It then lacks the
-    /// earlier revocations too.
+    /// Whether our ledger lacks the entry on which our own membership rests, or has lost entries. It
+    /// may then lack revocations too.
     pub(crate) fn lacks_ledger(&self) -> bool {
         let own = self.own_id();
-        !self.ledger.has_machine(&own)
-            && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided
+        let lacks_admission = !self.ledger.has_machine(&own)
+            && self.ledger.standing(&own, Some(self.credential())) == Standing::Undecided;
+        lacks_admission || self.ledger.is_in_doubt()
     }
 
     /// While we lack the ledger, the only node that packets may flow with: the admin that admitted
     /// us, unless an entry removes or suspends it. Any other may have been revoked earlier.
     pub(crate) fn sole_partner(&self) -> Option<&Claims> {
         let admin = self.credential().guarantor();
-        if !self.lacks_ledger() || admin == self.own_id() || self.is_former(&admin) {
+        let is_newcomer = self.lacks_ledger() && !self.ledger.is_in_doubt();
+        if !is_newcomer || admin == self.own_id() || self.is_former(&admin) {
             return None;
         }
 

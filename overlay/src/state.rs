@@ -4,8 +4,8 @@
 //! The caller writes the files and verifies their integrity, so this module only decodes complete
 //! contents. Keys and secrets are in `identity`, `network`, `invites` and `logins`. `services`, `guests` and
 //! `app-records` contain what the user and programs have published and added on this machine.
-//! `ledger`, `records`, `contacts`, `leases`, `last-seen` and `certificates` can be received again from other
-//! nodes.
+//! `ledger` may contain decisions that no other node has. `records`, `contacts`, `leases`, `last-seen`
+//! and `certificates` can be received again from other nodes.
 
 mod lease;
 mod records;

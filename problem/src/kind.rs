@@ -61,6 +61,8 @@ pub enum Problem {
     // The ledger. `decision` is the sentence of the log, and `entry` is the short ID of its entry.
     /// This machine has not received the ledger yet, so it denies all traffic.
     LedgerMissing,
+    /// Entries of the ledger were lost on this machine's disk, so it denies all traffic.
+    LedgerDamaged { is_admin: bool },
     /// The admission of this machine is void, so it waits for an admin's approval.
     AdmissionVoid { cause: VoidCause },
     /// The admissions of these machines are void. If a former admin has signed them, `entry` is
@@ -367,6 +369,17 @@ pub enum Problem {
     ForwardingUnsupported,
     /// State files cannot be written.
     StateNotSaved { files: Vec<String>, reason: String },
+    /// State files were damaged, and have been restored or rebuilt. `files` are the damaged ones,
+    /// which were set aside in `directory`.
+    StateDamaged {
+        directory: String,
+        files: Vec<String>,
+    },
+    /// The same for files that had no intact copy, and cannot be rebuilt.
+    StateLost {
+        directory: String,
+        files: Vec<String>,
+    },
     /// Changed settings take effect only at a start.
     RestartNeeded { keys: Vec<String> },
     /// `hopmesh debug on` has raised the level of the log.

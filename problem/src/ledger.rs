@@ -3,6 +3,9 @@
 use crate::phrases::{agree, error, listed, warning};
 use crate::{Description, VoidCause};
 
+/// The argument of `hopmesh dismiss` that stands for the entries that were lost on disk.
+pub const LEDGER_DAMAGE: &str = "damage";
+
 /// A decision that does not hold, as its problem names it.
 #[derive(Clone, Copy)]
 pub(crate) struct Decision<'a> {
@@ -34,6 +37,20 @@ impl VoidCause {
             Self::InviteClosed => "the invite had expired",
         }
     }
+}
+
+pub(crate) fn damaged(is_admin: bool) -> Description {
+    let remedy = if is_admin {
+        "Start other members, which send it what they have. Repeat any removal that `hopmesh log` \
+         lacks, and then run"
+    } else {
+        "Start an admin, which sends it the ledger. If there is none, run"
+    };
+    error(
+        "The ledger on this machine was damaged. A revocation may be lost, so the machine denies \
+         all traffic.",
+    )
+    .remedy(format!("{remedy} `hopmesh dismiss {LEDGER_DAMAGE}`."))
 }
 
 pub(crate) fn admission_void(cause: VoidCause) -> Description {

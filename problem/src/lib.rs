@@ -29,6 +29,7 @@ pub use detail::{
     VoidCause,
 };
 pub use kind::Problem;
+pub use ledger::LEDGER_DAMAGE;
 pub use limit::Limit;
 pub use outside::{OutsideAccess, Verdict};
 pub use path::{PathAdvice, PathReason};

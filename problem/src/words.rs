@@ -126,6 +126,7 @@ impl Problem {
                  until another machine sends it.",
             )
             .remedy("Start another member that runs this version of Hopmesh."),
+            Self::LedgerDamaged { is_admin } => ledger::damaged(*is_admin),
             Self::AdmissionVoid { cause } => ledger::admission_void(*cause),
             Self::MachinesWait {
                 machines,
@@ -728,6 +729,21 @@ impl Problem {
             .remedy(
                 "Run the node with --userspace, which forwards TCP and UDP. Otherwise, \
                  withdraw the routes.",
+            ),
+            Self::StateDamaged { directory, files } => warning(format!(
+                "State files were damaged or missing, and have been restored or rebuilt. Their \
+                 remains are in {directory}: {}.",
+                files.join(", ")
+            ))
+            .remedy("Check the disk's health, and then delete these remains."),
+            Self::StateLost { directory, files } => error(format!(
+                "State files were damaged, and had no intact copy, so the node has started \
+                 without their content. Their remains are in {directory}: {}.",
+                files.join(", ")
+            ))
+            .remedy(
+                "Restore each file from a backup while the node is down, or add its content \
+                 again. Then delete these remains.",
             ),
             Self::StateNotSaved { files, reason } => {
                 let files = files.join(", ");

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::state::{self, GuestEndpoint};
 use crate::error::CallError;
 use crate::proxy::SavedOwners;
-use crate::store::{StateDirectory, StateFile, StoreError};
+use crate::store::{Fate, StateDirectory, StateFile, StoreError};
 
 /// The state directory while the node runs.
 pub(super) struct StateFiles {
@@ -69,6 +69,20 @@ impl StateFiles {
             files: Vec::from_iter(names),
             reason: why.clone(),
         })
+    }
+
+    /// The damaged files whose remains the owner has not deleted yet.
+    pub(super) fn damage(&self) -> Vec<Problem> {
+        let mut problems = vec![];
+        for fate in [Fate::Lost, Fate::Repaired] {
+            let directory = self.directory.path().display().to_string();
+            let files = self.directory.remains(fate);
+            problems.extend((!files.is_empty()).then_some(match fate {
+                Fate::Lost => Problem::StateLost { directory, files },
+                Fate::Repaired => Problem::StateDamaged { directory, files },
+            }));
+        }
+        problems
     }
 
     pub(super) fn directory(&self) -> &StateDirectory {

@@ -12,7 +12,7 @@ use crate::store::{StateDirectory, StateFile, StoreError};
 use crate::stream::Proxy;
 
 /// The saved [`Variables`], one on each line.
-const SAVED: StateFile = StateFile::rebuildable("proxy");
+const SAVED: StateFile = StateFile::precious("proxy");
 /// The variables that name a proxy, in the order in which curl reads them.
 const URL_VARIABLES: [&str; 4] = ["https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"];
 const EXCEPTION_VARIABLES: [&str; 2] = ["no_proxy", "NO_PROXY"];
@@ -77,7 +77,7 @@ fn first_value(names: &[&str]) -> Option<String> {
 }
 
 fn load(directory: &StateDirectory) -> Option<Variables> {
-    let bytes = directory.read(SAVED).ok()??;
+    let bytes = directory.read_or_set_aside(SAVED).ok()??;
     let (url, exceptions) = std::str::from_utf8(&bytes).ok()?.split_once('\n')?;
     Some(Variables {
         url: url.to_owned(),

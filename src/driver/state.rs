@@ -1,9 +1,11 @@
-//! The node's state files. Errors about damaged files say what to do.
+//! The node's state files. `damage` decides what happens if one cannot be read.
+
+mod damage;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
@@ -13,7 +15,10 @@ use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, StreamUrl};
 use zeroize::Zeroizing;
 
-use crate::error::CallError;
+pub(crate) use self::damage::RESTORE_KEYS;
+use self::damage::{
+    load_ledger, load_precious, load_rebuildable, missing, must_be_unused, unreadable,
+};
 use crate::proxy::SavedOwners;
 use crate::store::{StateDirectory, StateFile, StoreError};
 use platform::clock;
@@ -25,7 +30,7 @@ const LISTEN: StateFile = StateFile::rebuildable("listen");
 const OFFERS: StateFile = StateFile::precious("offers");
 
 /// Prefixes that this machine accepted before they needed consent, one on each line.
-const INHERITED: StateFile = StateFile::rebuildable("inherited");
+const INHERITED: StateFile = StateFile::precious("inherited");
 
 /// The [`Footprint`] of this network: its zone in the first line, and then a subnet on each.
 const FOOTPRINT: StateFile = StateFile::rebuildable("footprint");
@@ -44,7 +49,7 @@ const DHT_CONTACTS_MAX: usize = 8;
 const PLACES: StateFile = StateFile::rebuildable("places");
 
 /// The user to whom each port of a published server belongs.
-const PORT_OWNERS: StateFile = StateFile::rebuildable("port-owners");
+const PORT_OWNERS: StateFile = StateFile::precious("port-owners");
 
 /// New keys that this machine does not use yet.
 const ROTATION: StateFile = StateFile::precious("rotation");
@@ -115,7 +120,7 @@ pub(super) fn load_asked(directory: &StateDirectory) -> Option<(Identity, Invite
 /// Replaces this machine's keys with the new ones. The rotation's file stays until they are on the
 /// disk, so that the next start can do it again.
 fn take_new_keys(directory: &StateDirectory) -> Result<()> {
-    let Some(bytes) = directory.read(ROTATION)? else {
+    let Some(bytes) = directory.read_or_set_aside(ROTATION)? else {
         return Ok(());
     };
     let rotation = wire::cbor::decode(&bytes)
@@ -180,10 +185,10 @@ pub(super) struct Loaded {
 /// The store's name and category for a state file of `overlay`.
 pub(crate) fn store_file(file: state::StateFile) -> StateFile {
     match file {
-        state::StateFile::Identity => const { StateFile::precious("identity") },
-        state::StateFile::Network => const { StateFile::precious("network") },
+        state::StateFile::Identity => const { StateFile::essential("identity") },
+        state::StateFile::Network => const { StateFile::essential("network") },
         state::StateFile::Invites => const { StateFile::precious("invites") },
-        state::StateFile::Ledger => const { StateFile::rebuildable("ledger") },
+        state::StateFile::Ledger => const { StateFile::precious("ledger") },
         state::StateFile::Records => const { StateFile::rebuildable("records") },
         state::StateFile::Contacts => const { StateFile::rebuildable("contacts") },
         state::StateFile::Services => const { StateFile::precious("services") },
@@ -192,7 +197,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Leases => const { StateFile::rebuildable("leases") },
         state::StateFile::LastSeen => const { StateFile::rebuildable("last-seen") },
         state::StateFile::Certificates => const { StateFile::rebuildable("certificates") },
-        state::StateFile::Logins => const { StateFile::rebuildable("logins") },
+        state::StateFile::Logins => const { StateFile::precious("logins") },
     }
 }
 
@@ -203,22 +208,19 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     let identity = load_identity(directory)?;
     let network = directory.read(store_file(state::StateFile::Network))?;
     let Some(network) = network else {
+        must_be_unused(directory, identity.as_ref())?;
         return Ok(None);
     };
 
     let Some(identity) = identity else {
-        bail!(CallError::precondition(
-            format!(
-                "{} contains a membership but no keys",
-                directory.path().display()
-            ),
-            "restore identity.state from a backup, or run `hopmesh leave --force` and join again",
-        ));
+        return Err(missing(directory, state::StateFile::Identity));
     };
+    let network =
+        Network::decode(&network, &identity).map_err(|e| unreadable(directory, "network", e))?;
 
     Ok(Some(Loaded {
-        network: Network::decode(&network, &identity)
-            .map_err(|e| unreadable(directory, "network", e))?,
+        ledger: load_ledger(directory, &network.id())?,
+        network,
         identity,
         invites: load_precious(directory, state::StateFile::Invites, state::decode)?,
         published_services: load_precious(directory, state::StateFile::Services, state::decode)?,
@@ -228,13 +230,10 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         certificates: load_rebuildable(directory, state::StateFile::Certificates, |bytes| {
             Ok(wire::cbor::decode(bytes)?)
         })?,
-        ledger: load_owned(directory, state::StateFile::Ledger, |mut bytes| {
-            state::decode_ledger(std::mem::take(&mut *bytes))
-        })?,
         records: load_rebuildable(directory, state::StateFile::Records, state::decode_records)?,
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
-        logins: load_rebuildable(directory, state::StateFile::Logins, state::decode)?,
+        logins: load_precious(directory, state::StateFile::Logins, state::decode)?,
         offers: load_offers(directory)?,
         invite_urls: load_invite_urls(directory),
         by_tcp: false,
@@ -252,7 +251,7 @@ pub(crate) fn load_network_name(directory: &StateDirectory) -> Option<String> {
 
 /// Reads the routes that this machine advertises.
 fn load_offers(directory: &StateDirectory) -> Result<Vec<AdvertisedRoute>> {
-    let Some(bytes) = directory.read(OFFERS)? else {
+    let Some(bytes) = directory.read_or_set_aside(OFFERS)? else {
         return Ok(vec![]);
     };
     let offers: Vec<AdvertisedRoute> = wire::cbor::decode(&bytes)
@@ -273,9 +272,9 @@ pub(crate) fn save_offers(
 
 /// Reads the node's keys. Returns `None` if there are none yet.
 pub(super) fn load_identity(directory: &StateDirectory) -> Result<Option<Identity>> {
-    load_precious(directory, state::StateFile::Identity, |bytes| {
-        Identity::decode(bytes).map(Some)
-    })
+    let bytes = directory.read(store_file(state::StateFile::Identity))?;
+    let identity = bytes.map(|bytes| Identity::decode(&bytes)).transpose();
+    identity.map_err(|error| unreadable(directory, "identity", error))
 }
 
 /// The membership in a state directory that another process may have open. `None` if it cannot be
@@ -288,78 +287,6 @@ pub(crate) fn peek_network(directory: &Path) -> Option<Network> {
         &identity,
     )
     .ok()
-}
-
-/// Reads a file that can only be restored from a backup. A missing one counts as empty.
-fn load_precious<T: Default>(
-    directory: &StateDirectory,
-    file: state::StateFile,
-    decode: impl Fn(&[u8]) -> Result<T, StateError>,
-) -> Result<T> {
-    let file = store_file(file);
-    let Some(bytes) = directory.read(file)? else {
-        return Ok(T::default());
-    };
-    decode(&bytes).map_err(|error| unreadable(directory, file.name(), error))
-}
-
-fn unreadable(directory: &StateDirectory, file: &str, error: StateError) -> anyhow::Error {
-    let advice = if error == StateError::Obsolete {
-        "run `hopmesh leave --force` on every machine, create the network again with \
-         `hopmesh up`, and invite the others"
-    } else {
-        "if a later version of Hopmesh wrote it, install that version again; otherwise restore it \
-         from a backup, or run `hopmesh leave --force` and join again"
-    };
-    let message = format!(
-        "cannot use {}/{file}.state: {error}",
-        directory.path().display()
-    );
-    CallError::precondition(message, advice).into()
-}
-
-/// Reads a file that can be rebuilt from other nodes. A damaged one is set aside, and the start
-/// continues.
-fn load_rebuildable<T: Default>(
-    directory: &StateDirectory,
-    file: state::StateFile,
-    decode: impl Fn(&[u8]) -> Result<T, StateError>,
-) -> Result<T> {
-    load_owned(directory, file, |bytes| decode(&bytes))
-}
-
-/// Like [`load_rebuildable`], for a decoder that keeps the bytes.
-fn load_owned<T: Default>(
-    directory: &StateDirectory,
-    file: state::StateFile,
-    decode: impl Fn(Zeroizing<Vec<u8>>) -> Result<T, StateError>,
-) -> Result<T> {
-    let stored = store_file(file);
-    // A reserve may hold later content than its file.
-    directory.resume_reserve(stored);
-
-    let why = match directory.read(stored) {
-        Ok(None) => return Ok(T::default()),
-        Ok(Some(bytes)) => match decode(bytes) {
-            Ok(value) => return Ok(value),
-            Err(error) => error.to_string(),
-        },
-        Err(error @ StoreError::Corrupt { .. }) => error.to_string(),
-        Err(error) => return Err(error.into()),
-    };
-
-    match directory.set_aside(stored) {
-        Ok(aside) => {
-            let aside = aside.display();
-            tracing::warn!(
-                "{why}; the file was moved to {aside} and will be rebuilt from other nodes"
-            );
-        }
-        Err(error) => {
-            tracing::warn!("{why}; the file will be rebuilt from other nodes, but {error}")
-        }
-    }
-    Ok(T::default())
 }
 
 /// Deletes the node's state.
@@ -391,7 +318,7 @@ pub(super) fn count_start(directory: &StateDirectory, identity: &mut Identity) {
 
 /// The UDP port of the last start.
 pub(super) fn load_port(directory: &StateDirectory) -> Option<u16> {
-    let bytes = directory.read(LISTEN).ok()??;
+    let bytes = directory.read_or_set_aside(LISTEN).ok()??;
     Some(u16::from_be_bytes(bytes.as_slice().try_into().ok()?))
 }
 
@@ -418,9 +345,17 @@ pub(super) fn save_mode(directory: &StateDirectory, is_userspace: bool) {
 }
 
 /// The subnets that need no consent. `None` if only earlier versions have run here, and empty if
-/// the file is damaged.
+/// the file is lost.
 pub(crate) fn load_inherited(directory: &StateDirectory) -> Option<Vec<IpNet>> {
-    let bytes = directory.read(INHERITED).transpose()?.unwrap_or_default();
+    let bytes = match directory.read(INHERITED) {
+        Ok(bytes) => bytes?,
+        Err(StoreError::Corrupt { damage, .. }) => {
+            directory.give_up(INHERITED, damage);
+            save_inherited(directory, &[]);
+            return Some(vec![]);
+        }
+        Err(_) => return Some(vec![]),
+    };
     Some(
         String::from_utf8_lossy(&bytes)
             .lines()
@@ -470,7 +405,7 @@ pub(crate) fn save_footprint(directory: &StateDirectory, footprint: &Footprint) 
 /// The URLs of the invite. Empty if the file is missing or damaged.
 fn load_invite_urls(directory: &StateDirectory) -> Vec<StreamUrl> {
     let bytes = directory
-        .read(INVITE_URLS)
+        .read_or_set_aside(INVITE_URLS)
         .ok()
         .flatten()
         .unwrap_or_default();
@@ -524,7 +459,7 @@ fn load_or_default<T>(directory: &StateDirectory, file: StateFile) -> T
 where
     T: for<'a> Decode<'a, ()> + Encode<()> + Default,
 {
-    let bytes = directory.read(file).ok().flatten();
+    let bytes = directory.read_or_set_aside(file).ok().flatten();
     bytes
         .and_then(|bytes| wire::cbor::decode(&bytes).ok())
         .unwrap_or_default()
@@ -532,7 +467,7 @@ where
 
 /// The DHT contacts before the restart. Empty if the file is missing or damaged.
 pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
-    let bytes = directory.read(DHT).ok().flatten();
+    let bytes = directory.read_or_set_aside(DHT).ok().flatten();
     let contact = |bytes: &[u8; DHT_CONTACT_LENGTH]| {
         let [a, b, c, d, high, low] = *bytes;
         SocketAddrV4::new(Ipv4Addr::new(a, b, c, d), u16::from_be_bytes([high, low]))

@@ -72,6 +72,7 @@ impl Driver {
         problems.extend(view.problems.iter().cloned());
 
         problems.extend(self.files.problem());
+        problems.extend(self.files.damage());
         problems.extend(self.discovery.dht_problem(view));
         problems.extend(self.reach.stream_problems(&self.node));
         problems.extend(self.reach.uplink_problems());

@@ -11,6 +11,7 @@ use wire::user::UserRefusal;
 
 use crate::driver::ExpiredInvite;
 use crate::driver::enrol::Unanswered;
+use crate::driver::state::RESTORE_KEYS;
 use crate::store::StoreError;
 
 /// A clause that can follow the text of the error.
@@ -234,11 +235,8 @@ fn for_store(error: &StoreError) -> Option<String> {
             )
         }
         StoreError::Corrupt {
-            is_precious: true, ..
-        } => {
-            "restore it from a backup, or run `hopmesh leave --force` and join again with a new \
-             invite"
-        }
+            is_essential: true, ..
+        } => RESTORE_KEYS,
         _ => return None,
     };
     Some(remedy.to_owned())

@@ -318,7 +318,7 @@ impl Exit {
 /// Whether the state directory has a choice, intact or not. This needs neither its lock nor a
 /// working disk for writes.
 pub(super) fn may_be_chosen(state_dir: &Path) -> bool {
-    EXIT.path_in(state_dir).symlink_metadata().is_ok()
+    EXIT.exists_in(state_dir)
         && EXIT
             .peek(state_dir)
             .is_none_or(|content| !content.is_empty())
@@ -418,6 +418,7 @@ mod tests {
             flipped[length] ^= 1;
             for damaged in [&intact[..length], &flipped] {
                 std::fs::write(&file, damaged).unwrap();
+                std::fs::write(path.join("exit.state.mirror"), damaged).unwrap();
                 assert_eq!(read(&state), Saved::Unreadable, "{damaged:?}");
                 assert!(may_be_chosen(&path), "{damaged:?}");
             }

@@ -158,7 +158,7 @@ pub(super) struct Learned(BTreeMap<IpAddr, u64>);
 
 impl Learned {
     pub(super) fn load(directory: &StateDirectory) -> Self {
-        let bytes = directory.read(LEARNED).ok().flatten();
+        let bytes = directory.read_or_set_aside(LEARNED).ok().flatten();
         Self(
             bytes
                 .and_then(|it| minicbor::decode(&it).ok())

@@ -9,7 +9,7 @@ use rustix::mount::{MountFlags, mount, mount_remount};
 
 use super::namespace::alone;
 
-const IDENTITY: StateFile = StateFile::precious("identity");
+const IDENTITY: StateFile = StateFile::essential("identity");
 const PEERS: StateFile = StateFile::rebuildable("peers");
 
 /// Runs `body` with a folder on a separate disk of 64 KiB.

@@ -15,7 +15,7 @@ use std::sync::Mutex;
 use platform::file::{has_other_names, open_in_place, version};
 use zeroize::Zeroizing;
 
-use super::{CONTENT_SIZE_MAX, StateDirectory, StateFile, StoreError, frame};
+use super::{CONTENT_SIZE_MAX, Class, StateDirectory, StateFile, StoreError, frame, mirror};
 use crate::sync::lock;
 
 /// Whether the file with this name may have more than one frame.
@@ -97,6 +97,9 @@ impl StateDirectory {
         let opened = open_in_place(&path).map_err(os)?;
         write_tail(opened, metadata.len(), &framed).map_err(os)?;
         self.ends.set_current(file, &path, offset + bytes.len());
+        if file.class == Class::Precious {
+            mirror::append(&path, metadata.len(), &framed);
+        }
         Ok(())
     }
 
@@ -118,7 +121,7 @@ impl StateDirectory {
 }
 
 /// Writes after the first `size` bytes of a file, and syncs it.
-fn write_tail(mut file: File, size: u64, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_tail(mut file: File, size: u64, bytes: &[u8]) -> io::Result<()> {
     file.seek(SeekFrom::Start(size))?;
     let written = file.write_all(bytes).and_then(|()| file.sync_data());
     if written.is_err() {

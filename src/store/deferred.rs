@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use platform::{durable, spare};
 use zeroize::Zeroizing;
 
-use super::{EXTENSION, StateDirectory, StateFile, StoreError, frame};
+use super::{EXTENSION, StateDirectory, StateFile, StoreError, frame, mirror};
 
 /// Separates the name of a file from the version that its copy replaces.
 const REPLACES: char = '@';
@@ -64,9 +64,12 @@ impl StateDirectory {
         for copy in self.copies() {
             if let Some(name) = self.replaced_by(&copy) {
                 let path = self.path().join(name);
-                fs::read(&copy)
-                    .and_then(|framed| durable::write_secret(&path, &Zeroizing::new(framed)))
-                    .map_err(|error| StoreError::new(&path, error))?;
+                let os = |error| StoreError::new(&path, error);
+                let framed = Zeroizing::new(fs::read(&copy).map_err(os)?);
+                durable::write_secret(&path, &framed).map_err(os)?;
+                if mirror::mirror_of(&path).exists() {
+                    mirror::replace(&path, &framed);
+                }
             }
             fs::remove_file(&copy).map_err(|error| StoreError::new(&copy, error))?;
         }

@@ -10,8 +10,10 @@ use zeroize::Zeroizing;
 use super::append::Ends;
 use super::error::StoreError;
 use super::memory::{IN_MEMORY, Memory};
+use super::mirror::{self, MIRROR};
+use super::remains::fate_of;
 use super::reserve::is_reserve;
-use super::{CONTENT_SIZE_MAX, EXTENSION, StateFile, frame};
+use super::{CONTENT_SIZE_MAX, Class, EXTENSION, StateFile, frame};
 use platform::file::{give_to_root, is_open_to_others, make_directory_private, mode, owner};
 use platform::lock::{LOCK_FILE, StateLock};
 use platform::process::effective_uid;
@@ -21,10 +23,6 @@ const WITH_ROOT_KEY: &str = "network";
 
 /// The user ID of root.
 const ROOT: u32 = 0;
-/// Separates the name of a damaged file from its number after the file was set aside.
-const CORRUPT: &str = ".corrupt-";
-/// Maximum number of damaged copies kept per file. After that, the last one is overwritten.
-const CORRUPT_MAX: u32 = 9;
 
 /// An open state directory. It stays locked for this process until this value is dropped.
 #[derive(Debug)]
@@ -137,7 +135,8 @@ impl StateDirectory {
     }
 
     /// Returns the last content written to `file`, or `None` if the file does not exist. The content
-    /// ends before an appended part that is torn.
+    /// ends before an appended part that is torn. A precious file is restored from its mirror if it
+    /// is damaged or missing.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Corrupt`] if the content differs from what was written.
@@ -146,36 +145,20 @@ impl StateDirectory {
             return Ok(memory.read(file));
         }
 
-        let copy = self.copy_of(file);
-        let path = copy.clone().unwrap_or_else(|| self.path_of(file));
-        let os = |error| StoreError::new(&path, error);
-        let opened = match File::open(&path) {
-            Ok(opened) => opened,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(os(error)),
+        self.ends.set(file, None);
+        let opened = match self.copy_of(file) {
+            Some(copy) => return Ok(open(file, &copy)?.map(|it| it.content)),
+            None if file.class == Class::Precious => self.open_mirrored(file)?,
+            None => open(file, &self.path_of(file))?,
         };
 
-        let metadata = opened.metadata().map_err(os)?;
-        check_owner(&path, &metadata)?;
-        if is_open_to_others(&path, &metadata) {
-            return Err(too_open(&path, &metadata));
-        }
-
-        let bytes = read_frame(opened, &metadata).map_err(os)?;
-        let corrupt = |damage| StoreError::Corrupt {
-            path: path.clone(),
-            damage,
-            is_precious: file.is_precious,
+        let Some(opened) = opened else {
+            return Ok(None);
         };
-        let opened = frame::open_file(file.name(), bytes).map_err(corrupt)?;
-
-        if opened.is_torn {
-            tracing::warn!("ignoring the incomplete last change in {}", path.display());
+        if !opened.is_torn {
+            let size = opened.content.len();
+            self.ends.set_current(file, &self.path_of(file), size);
         }
-
-        let is_whole = !opened.is_torn && copy.is_none();
-        let end = is_whole.then_some((&metadata, opened.content.len()));
-        self.ends.set(file, end);
         Ok(Some(opened.content))
     }
 
@@ -201,27 +184,10 @@ impl StateDirectory {
         };
         written.map_err(|error| StoreError::new(&path, error))?;
         self.ends.set_current(file, &path, content.len());
-        Ok(())
-    }
-
-    /// Renames a damaged file to `NAME.state.corrupt-N`, so that a new one can be written. Returns
-    /// the new path.
-    ///
-    /// # Errors
-    /// [`StoreError::Precious`] for a file that can only be restored from a backup; otherwise, a
-    /// system error.
-    pub fn set_aside(&self, file: StateFile) -> Result<PathBuf, StoreError> {
-        let path = self.path_of(file);
-        if file.is_precious {
-            return Err(StoreError::Precious(path));
+        if file.class == Class::Precious {
+            mirror::replace(&path, &framed);
         }
-        let numbered = |n| self.path.join(format!("{}{CORRUPT}{n}", file.file_name()));
-        let aside = (1..CORRUPT_MAX)
-            .map(numbered)
-            .find(|path| !path.exists())
-            .unwrap_or(numbered(CORRUPT_MAX));
-        durable::rename(&path, &aside).map_err(|error| StoreError::new(&path, error))?;
-        Ok(aside)
+        Ok(())
     }
 
     /// Removes `file` if it exists.
@@ -234,18 +200,13 @@ impl StateDirectory {
             return Ok(());
         }
         let path = self.path_of(file);
-        // Rename it first: a power failure while it is overwritten must not leave a damaged file
-        // under its name.
-        let doomed = self
-            .path
-            .join(format!(".{}{}0", file.file_name(), durable::TEMPORARY));
+        // The mirror goes first, or it would bring the file back. The deferred copy goes last, or a
+        // failure would bring back the older content.
         let copy = self.copy_of(file);
-        let removed = match durable::rename(&path, &doomed).and_then(|()| erase(&doomed)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            // The deferred copy goes last. Otherwise, a failure would bring back the older content.
-            Ok(()) | Err(_) => copy.map_or(Ok(()), fs::remove_file),
-        };
-        removed.map_err(|error| StoreError::new(&path, error))
+        discard(&mirror::mirror_of(&path))
+            .and_then(|()| discard(&path))
+            .and_then(|()| copy.map_or(Ok(()), fs::remove_file))
+            .map_err(|error| StoreError::new(&path, error))
     }
 
     /// Removes all our files, including damaged copies and the lock. Removes the directory too if
@@ -293,12 +254,12 @@ impl StateDirectory {
         }
     }
 
-    fn path_of(&self, file: StateFile) -> PathBuf {
+    pub(super) fn path_of(&self, file: StateFile) -> PathBuf {
         file.path_in(&self.path)
     }
 
     /// Sorted names of all directory entries. Invalid UTF-8 is replaced.
-    fn names(&self) -> Result<Vec<String>, StoreError> {
+    pub(super) fn names(&self) -> Result<Vec<String>, StoreError> {
         if matches!(self.place, Place::Memory(_)) {
             return Ok(vec![]);
         }
@@ -315,18 +276,48 @@ impl StateDirectory {
 
 /// Whether `name` is one of our files. The lock file and the reserves do not count.
 pub(super) fn is_ours(name: &str) -> bool {
-    let is_set_aside = || {
-        let Some((file, number)) = name.rsplit_once(CORRUPT) else {
-            return false;
-        };
-        file.ends_with(EXTENSION) && number.parse::<u32>().is_ok()
-    };
-    name.ends_with(EXTENSION) || is_set_aside() || is_temporary(name)
+    let is_current = name.trim_end_matches(MIRROR).ends_with(EXTENSION);
+    is_current || fate_of(name).is_some() || is_temporary(name)
 }
 
 /// Whether `name` is that of a temporary file.
 pub(super) fn is_temporary(name: &str) -> bool {
-    name.starts_with('.') && name.contains(&format!("{EXTENSION}{}", durable::TEMPORARY))
+    name.starts_with('.') && name.contains(EXTENSION) && name.contains(durable::TEMPORARY)
+}
+
+/// Reads and verifies the frames of `file` at `path`. `None` if there is nothing.
+pub(super) fn open(file: StateFile, path: &Path) -> Result<Option<frame::Opened>, StoreError> {
+    let os = |error| StoreError::new(path, error);
+    let opened = match File::open(path) {
+        Ok(opened) => opened,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(os(error)),
+    };
+
+    let metadata = opened.metadata().map_err(os)?;
+    check_owner(path, &metadata)?;
+    if is_open_to_others(path, &metadata) {
+        return Err(too_open(path, &metadata));
+    }
+
+    let bytes = read_frame(opened, &metadata).map_err(os)?;
+    let opened = frame::open_file(file.name(), bytes)
+        .map_err(|damage| StoreError::corrupt(file, path, damage))?;
+    if opened.is_torn {
+        tracing::warn!("ignoring the incomplete last change in {}", path.display());
+    }
+    Ok(Some(opened))
+}
+
+/// Erases a file if it exists. It is renamed first: a power failure while it is overwritten must not
+/// leave a damaged file under its name.
+pub(super) fn discard(path: &Path) -> io::Result<()> {
+    let name = path.file_name().unwrap_or_default().display();
+    let doomed = path.with_file_name(format!(".{name}{}0", durable::TEMPORARY));
+    match durable::rename(path, &doomed).and_then(|()| erase(&doomed)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Overwrites a file with zeros before removing it. The file system may still keep copies.

@@ -10,6 +10,7 @@ use platform::advice::{SEE_KERNEL_LOG, restrict_access};
 use platform::lock::LockError;
 
 use super::frame::Damage;
+use super::{Class, StateFile};
 
 /// Why the state directory cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
@@ -47,14 +48,14 @@ pub enum StoreError {
     #[error("no space is left to write {0}: free some; the previous state is kept")]
     Full(PathBuf),
     /// The content of the file differs from what was written.
-    #[error("{path} is damaged ({damage}){}", advice(*.is_precious))]
+    #[error("{path} is damaged ({damage}){}", advice(*.is_essential))]
     Corrupt {
         /// The file.
         path: PathBuf,
         /// The kind of damage.
         damage: Damage,
-        /// Whether the file can only be restored from a backup.
-        is_precious: bool,
+        /// Whether the node cannot start without the file.
+        is_essential: bool,
     },
     /// A later version of Hopmesh wrote the file.
     #[error(
@@ -64,7 +65,7 @@ pub enum StoreError {
     Later(PathBuf),
     /// The file can only be restored from a backup, so it is not set aside.
     #[error("{0} can only be restored from a backup, so it is not set aside")]
-    Precious(PathBuf),
+    Essential(PathBuf),
     /// The file's content would have this many bytes, which exceeds [`super::CONTENT_SIZE_MAX`].
     #[error("{0} would have {1} bytes, which is too large for a state file")]
     TooLarge(PathBuf, usize),
@@ -78,8 +79,8 @@ pub enum StoreError {
     Os(PathBuf, #[source] io::Error),
 }
 
-fn advice(is_precious: bool) -> &'static str {
-    if is_precious {
+fn advice(is_essential: bool) -> &'static str {
+    if is_essential {
         ""
     } else {
         ": move it away, and hopmesh creates a new one"
@@ -108,6 +109,20 @@ impl StoreError {
         } else {
             Self::Os(path, source)
         }
+    }
+
+    pub(super) fn corrupt(file: StateFile, path: &Path, damage: Damage) -> Self {
+        Self::Corrupt {
+            path: path.to_owned(),
+            damage,
+            is_essential: file.class == Class::Essential,
+        }
+    }
+
+    /// Whether a read has failed because of the file's content, or of the disk under it.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Os(..))
+            || matches!(self, Self::Corrupt { damage, .. } if *damage != Damage::Later)
     }
 
     pub(super) fn of_lock(directory: &Path, error: LockError) -> Self {

@@ -165,10 +165,11 @@ fn digest(front: &[u8], content: &[u8]) -> [u8; DIGEST_SIZE] {
         .expect("SHA-256 gives 32 bytes")
 }
 
-/// Whether a frame starts with the magic number of a later version.
+/// Whether a frame starts with the magic number of a later version. No version has a digit that
+/// differs from ours in a single bit, so that a flipped bit counts as damage.
 pub(super) fn is_later(frame: &[u8]) -> bool {
     let digit = frame.strip_prefix(MAGIC_PREFIX).and_then(<[u8]>::first);
-    digit.is_some_and(|digit| (b'2'..=b'9').contains(digit))
+    digit.is_some_and(|digit| b"24678".contains(digit))
 }
 
 /// Removes the prefix `expected` from `bytes`. If `bytes` ends within `expected`, the error is
@@ -185,7 +186,7 @@ fn strip<'a>(bytes: &'a [u8], expected: &[u8], otherwise: Damage) -> Result<&'a 
 mod tests {
     use super::*;
 
-    const FILE: StateFile = StateFile::precious("identity");
+    const FILE: StateFile = StateFile::essential("identity");
 
     fn framed(content: &[u8]) -> Vec<u8> {
         [head(FILE, content).as_slice(), content].concat()
@@ -226,7 +227,8 @@ mod tests {
     fn a_file_of_a_later_version_is_reported_as_such() {
         let later = |digit| [&b"HOPMESH"[..], &[digit], b"whatever comes then"].concat();
         assert_eq!(open(FILE, &later(b'2')), Err(Damage::Later));
-        assert_eq!(open(FILE, &later(b'9')), Err(Damage::Later));
+        assert_eq!(open(FILE, &later(b'8')), Err(Damage::Later));
+        assert_eq!(open(FILE, &later(b'3')), Err(Damage::Magic));
         assert_eq!(open(FILE, &later(b'0')), Err(Damage::Magic));
         assert_eq!(open(FILE, &later(b'x')), Err(Damage::Magic));
     }

@@ -4,7 +4,8 @@
 //! atomically, so a read returns the complete content or [`StoreError::Corrupt`]. The two large
 //! files also grow by further frames (`append`). The directory has
 //! mode 0700 and its files 0600. Only one process can have it open. It can be opened and read on a
-//! full or read-only disk, and writes can then be deferred.
+//! full or read-only disk, and writes can then be deferred. A precious file is stored twice
+//! (`mirror`), and a damaged one is set aside instead of overwritten (`remains`).
 //!
 //! Must never: interpret the content of a file, or set aside a damaged identity.
 
@@ -15,6 +16,8 @@ mod error;
 mod frame;
 mod journal;
 mod memory;
+mod mirror;
+mod remains;
 mod reserve;
 mod survey;
 
@@ -27,6 +30,7 @@ pub(crate) use error::StoreError;
 pub use frame::Damage;
 pub use journal::open_journal;
 pub(crate) use memory::IN_MEMORY;
+pub(crate) use remains::Fate;
 pub use survey::{Found, survey};
 
 /// Maximum content of a file, in bytes. No file is larger than a full ledger.
@@ -39,30 +43,49 @@ const EXTENSION: &str = ".state";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateFile {
     name: &'static str,
-    is_precious: bool,
+    class: Class,
+}
+
+/// What damage to a file leads to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Essential,
+    Precious,
+    Rebuildable,
 }
 
 impl StateFile {
-    /// A file that can only be restored from a backup, such as keys. It is never set aside.
+    /// A file with this machine's keys. It exists only once, so that it can be erased. It is never
+    /// set aside, and the node does not start without it.
     ///
     /// # Panics
     /// If the name is not 1 to 32 lower-case letters, digits and hyphens. In a constant, this is a
     /// compile-time error.
     #[must_use]
+    pub const fn essential(name: &'static str) -> Self {
+        Self::new(name, Class::Essential)
+    }
+
+    /// A file whose content may exist on no other machine, such as the ledger. It has a mirror, from
+    /// which it is restored.
+    ///
+    /// # Panics
+    /// Like [`StateFile::essential`].
+    #[must_use]
     pub const fn precious(name: &'static str) -> Self {
-        Self::new(name, true)
+        Self::new(name, Class::Precious)
     }
 
     /// A file that can be rebuilt from the network, such as addresses of peers.
     ///
     /// # Panics
-    /// Like [`StateFile::precious`].
+    /// Like [`StateFile::essential`].
     #[must_use]
     pub const fn rebuildable(name: &'static str) -> Self {
-        Self::new(name, false)
+        Self::new(name, Class::Rebuildable)
     }
 
-    const fn new(name: &'static str, is_precious: bool) -> Self {
+    const fn new(name: &'static str, class: Class) -> Self {
         let bytes = name.as_bytes();
         assert!(
             !bytes.is_empty() && bytes.len() <= 32,
@@ -78,7 +101,7 @@ impl StateFile {
             );
             i += 1;
         }
-        Self { name, is_precious }
+        Self { name, class }
     }
 
     /// The name without the extension.
@@ -91,6 +114,15 @@ impl StateFile {
     #[must_use]
     pub fn path_in(&self, directory: &Path) -> PathBuf {
         directory.join(self.file_name())
+    }
+
+    /// Whether `directory` has this file or its mirror, intact or not.
+    #[must_use]
+    pub fn exists_in(&self, directory: &Path) -> bool {
+        let path = self.path_in(directory);
+        [mirror::mirror_of(&path), path]
+            .iter()
+            .any(|it| it.symlink_metadata().is_ok())
     }
 
     /// The content of this file in `directory`; `None` unless it is readable and intact. Needs

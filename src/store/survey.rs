@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::directory::{is_ours, is_temporary, read_frame};
 use super::frame;
+use super::mirror::MIRROR;
 use super::{Damage, EXTENSION};
 use platform::file::{is_open_to_others, mode};
 
@@ -67,7 +68,7 @@ fn inspect(path: &Path, name: &str) -> io::Result<Option<Found>> {
         let age = metadata.modified()?.elapsed().unwrap_or(Duration::MAX);
         return Ok((age > WRITE_TIME_MAX).then_some(Found::Leftover));
     }
-    let Some(stem) = name.strip_suffix(EXTENSION) else {
+    let Some(stem) = name.trim_end_matches(MIRROR).strip_suffix(EXTENSION) else {
         return Ok(Some(Found::SetAside));
     };
     if is_open_to_others(path, &metadata) {

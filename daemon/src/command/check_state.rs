@@ -144,7 +144,7 @@ fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
         )),
         Found::Damaged(damage) => Some(Outcome::failed(
             format!("{path}/{name} is damaged: {damage}"),
-            "restart the daemon: it sets the file aside, or reports that you need a backup",
+            "restart the daemon: it repairs the file, or reports that you need a backup",
         )),
         Found::Exposed(mode) => Some(Outcome::failed(
             format!("{path}/{name} has mode {mode:04o}, so other users can read it"),

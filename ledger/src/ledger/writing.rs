@@ -167,6 +167,7 @@ impl Ledger {
         let saved = graph.positions().filter(|it| !self.unsaved.contains(it));
         earlier.load(saved.map(|position| graph.entry(position)));
         earlier.count_void_entries();
+        earlier.doubt.clone_from(&self.doubt);
 
         // A removal that only an unsaved entry has made valid must not become a hold.
         let first_unsaved = self.unsaved.first().map_or(u32::MAX, |it| it.0);

@@ -6,8 +6,8 @@ use wire::{NetworkId, cbor};
 use super::*;
 use crate::entry::Body;
 use crate::limits::{
-    BRANCHES_MAX, ITEMS_MAX, MEMBER_ENTRIES_MAX, PARENTS_MAX, PART_LENGTH_MAX, PARTS_MAX,
-    VOID_ENTRIES_MAX,
+    ADMIN_SIZE_MAX, BRANCHES_MAX, ITEMS_MAX, MEMBER_ENTRIES_MAX, PARENTS_MAX, PART_LENGTH_MAX,
+    PARTS_MAX, VOID_ENTRIES_MAX,
 };
 use crate::{EntryError, Note, WriteError};
 
@@ -95,6 +95,42 @@ fn a_long_statement_applies_with_its_last_part() {
         writer.ledger.write(&too_long, key("a"), NOW_S),
         Err(WriteError::TooLong)
     );
+}
+
+#[test]
+fn each_kind_of_decision_leaves_room_for_the_more_urgent_ones() {
+    let mut view = View::founded();
+    view.admit("a", "laptop");
+    let policy = Decision::Policy {
+        number: 1,
+        parents: vec![],
+        files: files("x"),
+        is_difference: false,
+    };
+    let note = Decision::Note(Note::CopiedRootKey);
+    let revocation = Decision::Revoke {
+        machine: id("laptop"),
+        node: id("laptop"),
+    };
+
+    // Long statements fill the room quickly, and short ones completely.
+    let mut fill_with = |decision: &Decision| {
+        let mut count = 0;
+        for length in [50 * PART_LENGTH_MAX, 0] {
+            let statement = Statement {
+                decision: decision.clone(),
+                ..long_statement(length)
+            };
+            while view.ledger.write(&statement, key("a"), NOW_S).is_ok() {
+                count += 1;
+            }
+        }
+        count
+    };
+    let counts = [&policy, &note, &revocation].map(&mut fill_with);
+    assert!(counts.iter().all(|count| *count > 0), "{counts:?}");
+    assert!(!view.accepts("laptop"));
+    assert!(view.size_of(&id("a")) <= ADMIN_SIZE_MAX);
 }
 
 #[test]
@@ -228,7 +264,7 @@ fn a_failed_write_takes_back_only_our_own_entries() {
 }
 
 #[test]
-fn restoring_skips_a_damaged_entry_and_its_descendants() {
+fn restoring_detaches_the_descendants_of_a_damaged_entry() {
     let mut view = View::founded();
     view.admit("a", "web");
     view.admit("a", "db");
@@ -239,4 +275,5 @@ fn restoring_skips_a_damaged_entry_and_its_descendants() {
 
     view.ledger = Ledger::restore(scope(), &stored);
     assert!(view.accepts("web") && !view.accepts("db") && !view.accepts("mail"));
+    assert!(view.is_in_doubt() && view.has_detached());
 }

@@ -2,6 +2,7 @@
 
 mod clock;
 mod coexistence;
+mod damage;
 mod disk;
 mod emulated;
 mod firewalls;

@@ -87,6 +87,13 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
 
     let file = user.state_dir().join("exit.state");
     let intact = fs::read(&file).unwrap();
+    reboot(&user);
+    fs::remove_file(&file).unwrap();
+    assert_eq!(user.json(&["close-exit"])["closed"], true);
+    assert_eq!(leaks(), 0, "nothing may leak at boot without the file");
+    fs::remove_file(file.with_extension("state.corrupt-1")).unwrap();
+    fs::remove_file(file.with_extension("state.mirror")).unwrap();
+
     for length in [0, intact.len() / 2] {
         reboot(&user);
         assert_eq!(leaks(), 2);
@@ -115,7 +122,7 @@ fn the_kill_switch_survives_damaged_state_and_a_flush_while_the_node_is_dead() {
 
     // A node that cannot start closes the kill switch all the same.
     reboot(&user);
-    for name in ["exit.state", "network.state"] {
+    for name in ["exit.state", "exit.state.mirror", "network.state"] {
         fs::write(user.state_dir().join(name), "").unwrap();
     }
     assert_eq!(user.hopmesh(&["up"]).code, Some(1));

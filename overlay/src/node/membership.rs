@@ -6,6 +6,7 @@
 //! ```
 //!
 //! * `entries` writes and exchanges entries, and `upgrade` takes over the records of version 0.2.
+//!   `doubt` recovers from entries that were lost on disk.
 //! * `status` decides who gets a session, and `waiting` lists those that need an approval.
 //!   `selection` finds machines by name.
 //! * `machines`, `renaming`, `roles`, `setbacks`, `invites` and `invite_list` carry out an admin's
@@ -21,6 +22,7 @@
 //! from them.
 
 mod admission;
+mod doubt;
 mod duties;
 mod enrolment_relay;
 mod entries;

@@ -7,6 +7,7 @@ mod broadcast;
 mod certificates;
 mod clock;
 mod command;
+mod damage;
 mod discovery;
 mod dns;
 mod endpoints;

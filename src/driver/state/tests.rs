@@ -1,55 +1,19 @@
 //! Damaged state files, and state files of other versions.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use overlay::state::StoredLedger;
+
 use super::*;
 use crate::error::CallError;
+use crate::store::Fate;
 
-/// Writes every state file to the directory.
-fn member(directory: &StateDirectory) {
-    let identity = Identity::generate([1; 32]);
-    let range = "10.7.0.0/24".parse().unwrap();
-    let name = |name: &str| name.parse().unwrap();
-    let network = overlay::found(
-        name("home"),
-        name("a"),
-        range,
-        &identity,
-        1_700_000_000,
-        [2; 32],
-    );
-    let put = |file, bytes: &[u8]| directory.write(store_file(file), bytes).unwrap();
-    put(state::StateFile::Identity, &identity.encode());
-    put(state::StateFile::Network, &network.encode());
-    put(state::StateFile::Invites, &state::encode(&[0_u8; 0]));
-    put(state::StateFile::Records, &state::encode_records([].iter()));
-    put(state::StateFile::Contacts, &state::encode(&[0_u8; 0]));
-    put(state::StateFile::Services, &state::encode(&[0_u8; 0]));
-    put(state::StateFile::Guests, &state::encode(&[0_u8; 0]));
-    put(state::StateFile::AppRecords, &state::encode(&[0_u8; 0]));
-    put(
-        state::StateFile::Leases,
-        &state::encode_leases(&Leases::default()),
-    );
-    let prefix = "10.50.1.0/24".parse().unwrap();
-    let behind = "192.168.1.0/24".parse().ok();
-    save_offers(
-        directory,
-        &vec![AdvertisedRoute {
-            prefix,
-            behind,
-            is_masqueraded: true,
-        }],
-    )
-    .unwrap();
-    let place = Candidate::new("192.0.2.9:51820".parse().unwrap()).unwrap();
-    save_places(directory, &vec![(GuestKey([1; 32]), place)]).unwrap();
-    save_port(directory, 41_820);
-    save_dht(directory, &["192.0.2.1:6881".parse().unwrap()]).unwrap();
-}
+/// The frozen state of a network with version 0.3.
+const VERSION_0_3: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compatibility/501e15c3");
 
 /// Overwrites a file as a failing disk might, with the usual permissions.
 fn put(path: &Path, bytes: &[u8]) {
@@ -63,59 +27,121 @@ fn put(path: &Path, bytes: &[u8]) {
     file.write_all(bytes).unwrap();
 }
 
-#[test]
-fn a_truncated_file_is_skipped_or_reported() {
+/// The files of a directory, except for its lock.
+fn files_in(folder: &Path) -> BTreeMap<String, Vec<u8>> {
+    let entries = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    let named = entries.map(|it| (it.file_name().into_string().unwrap(), it.path()));
+    let files = named.filter(|(name, _)| name.contains(".state"));
+    files
+        .map(|(name, it)| (name, fs::read(it).unwrap()))
+        .collect()
+}
+
+fn directory_with(files: &BTreeMap<String, Vec<u8>>) -> (tempfile::TempDir, StateDirectory) {
     let folder = tempfile::tempdir().unwrap();
     let directory = StateDirectory::open(&folder.path().join("state")).unwrap();
-    member(&directory);
-    assert!(load(&directory).unwrap().is_some());
-    let all = [
-        state::StateFile::Identity,
-        state::StateFile::Network,
-        state::StateFile::Invites,
-        state::StateFile::Records,
-        state::StateFile::Contacts,
-        state::StateFile::Services,
-        state::StateFile::Guests,
-        state::StateFile::AppRecords,
-        state::StateFile::Leases,
-    ];
-    for stored in all
-        .map(store_file)
-        .into_iter()
-        .chain([OFFERS, LISTEN, DHT, PLACES])
-    {
-        let path = stored.path_in(directory.path());
-        let whole = fs::read(&path).unwrap();
-        for length in 0..whole.len() {
-            put(&path, &whole[..length]);
-            let port = load_port(&directory);
-            let dht = load_dht(&directory);
-            match load(&directory) {
-                Ok(loaded) => assert!(loaded.is_some(), "{} of {length} bytes", path.display()),
-                Err(error) => {
-                    let said = CallError::from(error).to_string();
-                    assert!(
-                        said.contains(&path.display().to_string()),
-                        "{length}: {said}"
-                    );
-                    assert!(
-                        said.contains("backup"),
-                        "the error must name the remedy: {said}"
-                    );
-                    assert_eq!(
-                        fs::read(&path).unwrap(),
-                        whole[..length],
-                        "the damaged file must be kept"
-                    );
-                }
-            }
-            assert!(path != LISTEN.path_in(directory.path()) || port.is_none());
-            assert!(path != DHT.path_in(directory.path()) || dht.is_empty());
-        }
-        put(&path, &whole);
+    for (name, bytes) in files {
+        put(&directory.path().join(name), bytes);
     }
-    assert!(load(&directory).unwrap().is_some());
+    (folder, directory)
+}
+
+/// The files of a member of version 0.3, after a start of this version.
+fn started(machine: &str) -> BTreeMap<String, Vec<u8>> {
+    let (_folder, directory) = directory_with(&files_in(&Path::new(VERSION_0_3).join(machine)));
+    start(&directory).unwrap();
+    files_in(directory.path())
+}
+
+/// Reads the state as a start does. Returns the content that exists only on this machine.
+fn start(directory: &StateDirectory) -> Result<(StoredLedger, [Vec<u8>; 6])> {
+    directory.refuse_later()?;
+    let loaded = load(directory)?.expect("a member must not pass for a new machine");
+    let lists = [
+        wire::cbor::encode(&loaded.invites),
+        wire::cbor::encode(&loaded.published_services),
+        wire::cbor::encode(&loaded.guests),
+        wire::cbor::encode(&loaded.app_records),
+        wire::cbor::encode(&(loaded.logins, loaded.offers)),
+        format!("{:?}", load_inherited(directory)).into(),
+    ];
+    Ok((loaded.ledger, lists))
+}
+
+/// The ways in which a file is damaged; `None` deletes it.
+fn damaged(whole: &[u8]) -> Vec<Option<Vec<u8>>> {
+    let mut all = vec![None];
+    for at in [0, 7, whole.len() / 2, whole.len() - 1] {
+        let mut flipped = whole.to_vec();
+        flipped[at] ^= 2;
+        all.extend([Some(whole[..at].to_vec()), Some(flipped)]);
+    }
+    all
+}
+
+#[test]
+fn damage_to_one_file_loses_nothing_or_stops_the_node_without_a_change() {
+    for machine in ["founder", "company", "host", "gateway"] {
+        let intact = started(machine);
+        let expected = start(&directory_with(&intact).1).unwrap();
+
+        for (name, damage) in intact
+            .iter()
+            .flat_map(|(name, whole)| damaged(whole).into_iter().map(move |damage| (name, damage)))
+        {
+            let mut files = intact.clone();
+            files.remove(name);
+            files.extend(damage.map(|bytes| (name.clone(), bytes)));
+            let (_folder, directory) = directory_with(&files);
+            let result = start(&directory);
+
+            if ["identity.state", "network.state"].contains(&name.as_str()) {
+                let said = CallError::from(result.unwrap_err()).to_string();
+                assert!(said.contains(name) && said.contains("backup"), "{said}");
+                assert!(files_in(directory.path()) == files, "{machine}: {name}");
+            } else {
+                assert!(result.unwrap() == expected, "{machine}: {name}");
+                assert!(directory.remains(Fate::Lost).is_empty(), "{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn damage_to_a_file_and_its_mirror_is_reported_and_the_node_starts() {
+    let intact = started("host");
+    let mirrored = intact.keys().filter_map(|it| it.strip_suffix(".mirror"));
+    let mirrored: Vec<&str> = mirrored.collect();
+    assert!(mirrored.contains(&"ledger.state") && mirrored.contains(&"guests.state"));
+
+    for name in mirrored {
+        let mut files = intact.clone();
+        for copy in [name.to_owned(), format!("{name}.mirror")] {
+            files.get_mut(&copy).unwrap()[20] ^= 1;
+        }
+        let (_folder, directory) = directory_with(&files);
+
+        let first = start(&directory).unwrap();
+        assert!(start(&directory).unwrap() == first, "{name}");
+        let remains = [1, 2].map(|number| format!("{name}.lost-{number}"));
+        assert_eq!(directory.remains(Fate::Lost), remains);
+        let has_loss = first.0.entries().any(<[u8]>::is_empty);
+        assert_eq!(has_loss, name == "ledger.state");
+        assert!(first.0.entries().count() > 10, "{name}");
+    }
+}
+
+#[test]
+fn only_a_directory_with_unused_keys_can_get_a_new_membership() {
+    let intact = started("host");
+    for name in ["identity.state", "ledger.state.mirror", "guests.state"] {
+        let (_folder, directory) = directory_with(&[(name.into(), intact[name].clone())].into());
+        assert!(load(&directory).is_err(), "{name}");
+    }
+
+    let (_folder, directory) = directory_with(&BTreeMap::new());
+    crate::driver::start::identity_of(&directory).unwrap();
+    assert!(load(&directory).unwrap().is_none());
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use super::*;
 use crate::store::Damage;
 
-const IDENTITY: StateFile = StateFile::precious("identity");
+const IDENTITY: StateFile = StateFile::essential("identity");
 const PEERS: StateFile = StateFile::rebuildable("peers");
 
 fn temporary() -> (tempfile::TempDir, PathBuf) {
@@ -166,7 +166,7 @@ fn only_what_can_be_rebuilt_is_set_aside() {
     directory.write(IDENTITY, b"key").unwrap();
     assert!(matches!(
         directory.set_aside(IDENTITY),
-        Err(StoreError::Precious(..))
+        Err(StoreError::Essential(..))
     ));
     assert!(directory.read(IDENTITY).unwrap().is_some());
     for n in 1..=12 {

@@ -123,6 +123,7 @@ impl Membership {
         cause: Cause,
         context: &Context<'_>,
     ) -> Result<EntryId, CommandError> {
+        self.must_be_certain(&cause)?;
         let statement = Statement {
             decision,
             cause,
@@ -154,6 +155,7 @@ impl Membership {
         if matches!(cause, Cause::User { .. }) {
             return Err(CommandError::NotRoot);
         }
+        self.must_be_certain(&cause)?;
 
         let statement = Statement {
             decision,
@@ -245,7 +247,7 @@ impl Membership {
         }
     }
 
-    fn push_entries(&mut self, entries: &[Entry], context: &Context<'_>) {
+    pub(super) fn push_entries(&mut self, entries: &[Entry], context: &Context<'_>) {
         self.entries.exchange.push(entries, None, context.now);
         self.send_ledger_messages(context);
     }
@@ -375,6 +377,7 @@ impl Membership {
     /// Reports what has changed since the last call. The router calls it after every input.
     pub(crate) fn settle(&mut self, context: &Context<'_>) {
         self.import(context);
+        self.review_doubt(context);
         self.members.review_provisional();
         if std::mem::take(&mut self.entries.needs_write) {
             self.push(MembershipOutput::Write(StateFile::Ledger));

@@ -2,7 +2,7 @@
 //! them.
 
 use ledger::{Admission, Decision, MachineState, Reason, Setback};
-use problem::VoidCause;
+use problem::{LEDGER_DAMAGE, VoidCause};
 use wire::{EntryId, NodeId};
 
 use super::waiting::Waiting;
@@ -185,12 +185,16 @@ impl Membership {
     }
 
     /// Accepts that the decisions in these entries do not hold, or all if `prefixes` is empty. A
-    /// member can only release its own holds.
+    /// member can only release its own holds. [`LEDGER_DAMAGE`] stands for the entries that were lost.
     pub(crate) fn dismiss(
         &mut self,
         prefixes: &[String],
         context: &Context<'_>,
     ) -> Result<Dismissal, CommandError> {
+        if prefixes == [LEDGER_DAMAGE] {
+            return self.dismiss_damage(context);
+        }
+
         let ledger = &self.members.ledger;
         let mut setbacks: Vec<Setback> = ledger.setbacks().copied().collect();
         if !prefixes.is_empty() {

@@ -1,7 +1,8 @@
 //! State files: when each is written, and what happens if that fails.
 //!
 //! The ledger and the records are large, so their changes are appended. Such a file is replaced
-//! only if a write of it has failed, if entries were taken back, or if most of its records are dead.
+//! only if a write of it has failed, if entries were taken back or lost, or if most of its records
+//! are dead.
 //! The other files are replaced. The larger such a file is, the longer its changes wait, unless a
 //! crash must not lose them.
 
@@ -31,6 +32,8 @@ pub(crate) struct StateFiles {
     /// The number of entries in the file of the ledger, and its void removals.
     ledger_length: u32,
     voided: Vec<EntryId>,
+    /// Whether that file notes a loss of entries. No append can remove the note.
+    has_loss: bool,
     /// The number of items in the file of the records.
     record_items: usize,
 }
@@ -49,6 +52,7 @@ impl StateFiles {
             ]),
             ledger_length: ledger.len(),
             voided: params.ledger.voided().to_vec(),
+            has_loss: ledger.is_in_doubt(),
             record_items: params.records.items,
         }
     }
@@ -161,19 +165,25 @@ impl Node {
     }
 
     fn write_ledger(&mut self) {
-        let offset = self.files.size_of(StateFile::Ledger);
-        let written = if offset == 0 {
-            0
+        let ledger = &self.membership.members().ledger;
+        let has_loss = std::mem::replace(&mut self.files.has_loss, ledger.is_in_doubt());
+        let offset = if has_loss == ledger.is_in_doubt() {
+            self.files.size_of(StateFile::Ledger)
         } else {
-            self.files.ledger_length
+            0
         };
 
-        let ledger = &self.members().ledger;
-        let mut part = StoredLedger::of(ledger.entries_from(written).map(|it| it.encode()));
         let voided = ledger.voided();
-        if offset == 0 || voided != self.files.voided {
-            part.push_voided(voided.clone());
-        }
+        let part = if offset == 0 {
+            ledger.stored()
+        } else {
+            let new = ledger.entries_from(self.files.ledger_length);
+            let mut part = StoredLedger::of(new.map(|it| it.encode()));
+            if voided != self.files.voided {
+                part.push_voided(voided.clone());
+            }
+            part
+        };
 
         self.files.ledger_length = ledger.len();
         self.files.voided = voided;

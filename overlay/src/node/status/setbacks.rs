@@ -14,10 +14,14 @@ use crate::log::Log;
 use crate::node::membership::cause_of;
 
 impl StatusQueries<'_> {
-    /// The problem of this machine, if it lacks its admission or that is void.
+    /// The problem of this machine, if its ledger is in doubt, or its admission is missing or void.
     pub(super) fn own_admission(self) -> Option<Problem> {
         let members = self.node.members();
         let own = members.own_id();
+        if members.ledger.is_in_doubt() {
+            let is_admin = members.ledger.is_admin(&own);
+            return Some(Problem::LedgerDamaged { is_admin });
+        }
         if let Some((setback, _)) = members.ledger.waiting().find(|(_, it)| it.keys.node == own) {
             let cause = cause_of(setback.reason)?;
             return Some(Problem::AdmissionVoid { cause });
