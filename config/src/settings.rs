@@ -353,7 +353,7 @@ pub struct Session {
     /// Age at which a session's keys are replaced, in seconds.
     #[serde(deserialize_with = "value::rekey_after_s")]
     pub rekey_after_s: u64,
-    /// Whether even the first packets to a peer wait for the post-quantum key exchange.
+    /// Has no effect: all packets wait for the post-quantum key exchange.
     pub require_post_quantum: bool,
 }
 
@@ -361,7 +361,7 @@ impl Default for Session {
     fn default() -> Self {
         Self {
             rekey_after_s: value::REKEY_AFTER_S_MAX,
-            require_post_quantum: false,
+            require_post_quantum: true,
         }
     }
 }

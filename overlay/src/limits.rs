@@ -59,9 +59,8 @@ pub const REJECT_AFTER_COUNTER: u64 = 1 << 46;
 /// (`node/peering/secrecy.rs`), which allows for three lost encapsulation keys. Shorter than
 /// [`RESPONDER_REKEY_DELAY`], so that only one side starts.
 pub const EXCHANGE_TIME: Duration = Duration::from_secs(8);
-/// After the first session with a peer, packets may travel without an ML-KEM secret for this long.
-/// The first packets then need not wait for two more round trips, nor for two lost keys.
-pub const KEM_GRACE: Duration = Duration::from_secs(5);
+/// Two lost keys explain an ML-KEM secret that is missing for this long. After that, it is reported.
+pub const KEM_OVERDUE: Duration = Duration::from_secs(5);
 /// While packets wait for an ML-KEM secret, a session is replaced at this age plus two round trips.
 /// That restarts the exchange at its shortest interval.
 pub const KEM_RESTART: Duration = Duration::from_secs(2);

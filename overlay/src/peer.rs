@@ -297,6 +297,11 @@ impl Peer {
         self.revision() >= Some(Revision::THIRD)
     }
 
+    /// Whether it is connected, but its packets wait for a session with an ML-KEM secret.
+    pub(crate) fn awaits_secret(&self) -> bool {
+        self.is_connected() && self.is_post_quantum() != Some(true)
+    }
+
     /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a
     /// session.
     pub(crate) fn is_post_quantum(&self) -> Option<bool> {

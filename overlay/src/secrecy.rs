@@ -6,10 +6,10 @@
 //! restart, the first session does without one, and another exchange follows.
 //! `node/peering/secrecy.rs` decides when they are exchanged and used.
 //!
-//! An attacker on the path can drop the exchange. It must gain nothing by that, so packets use a
-//! session without a secret only during one [`Grace`] for each peer.
+//! An attacker on the path can drop the exchange. It must gain nothing by that, so no packet is
+//! sent in a session without a secret.
 
-use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_GRACE, KEM_RETRY};
+use crate::limits::{KEM_ANSWERS_MAX, KEM_ATTEMPTS_MAX, KEM_OVERDUE, KEM_RETRY};
 use crate::random::Random;
 use ml_kem::{
     Decapsulate, DecapsulationKey768, Encapsulate, EncapsulationKey768, KeyExport, TryKeyInit,
@@ -33,17 +33,6 @@ struct Encapsulation {
     ciphertext: Vec<u8>,
 }
 
-/// The time in which packets may use a session without a secret. It never begins again for a peer
-/// that we remember.
-#[derive(Default, Clone, Copy)]
-enum Grace {
-    /// No session has lacked or had a secret yet.
-    #[default]
-    Unused,
-    Until(Instant),
-    Over,
-}
-
 /// The secrets shared with one peer, and the current exchange.
 #[derive(Default)]
 pub(crate) struct Secrecy {
@@ -57,7 +46,6 @@ pub(crate) struct Secrecy {
     asks: u32,
     asked: Option<Instant>,
     answers: u32,
-    grace: Grace,
     /// Since when all sessions have lacked a secret.
     missing_since: Option<Instant>,
 }
@@ -68,54 +56,27 @@ impl Secrecy {
         (self.asks, self.asked, self.answers) = (0, None, 0);
     }
 
-    /// Drops the messages of an unfinished exchange. The secrets and the grace remain.
+    /// Drops the messages of an unfinished exchange. The secrets remain.
     pub(crate) fn without_exchange(self) -> Self {
         Self {
             agreed: self.agreed,
-            grace: self.grace,
             ..Self::default()
         }
     }
 
-    /// Whether there has been a session that had a secret or lacked one.
-    pub(crate) fn has_had_session(&self) -> bool {
-        !matches!(self.grace, Grace::Unused)
-    }
-
-    /// Notes the session that encrypts from now on, unless the peer is too old for ML-KEM.
+    /// Notes the session that encrypts from now on.
     pub(crate) fn note_session(&mut self, is_post_quantum: bool, now: Instant) {
         if is_post_quantum {
-            (self.grace, self.missing_since) = (Grace::Over, None);
-            return;
+            self.missing_since = None;
+        } else {
+            self.missing_since.get_or_insert(now);
         }
-
-        self.missing_since.get_or_insert(now);
-        if let Grace::Unused = self.grace {
-            self.grace = Grace::Until(now + KEM_GRACE);
-        }
-    }
-
-    /// When the grace ends, while it lasts.
-    pub(crate) fn grace_end(&self) -> Option<Instant> {
-        match self.grace {
-            Grace::Until(end) => Some(end),
-            Grace::Unused | Grace::Over => None,
-        }
-    }
-
-    /// Ends the grace if that is due. Returns whether it did.
-    pub(crate) fn end_grace(&mut self, now: Instant) -> bool {
-        let is_due = self.grace_end().is_some_and(|end| now >= end);
-        if is_due {
-            self.grace = Grace::Over;
-        }
-        is_due
     }
 
     /// Whether the exchange has failed for longer than ordinary loss explains.
     pub(crate) fn is_overdue(&self, now: Instant) -> bool {
         self.missing_since
-            .is_some_and(|since| now >= since + KEM_GRACE)
+            .is_some_and(|since| now >= since + KEM_OVERDUE)
     }
 
     /// When to send our key next, if an exchange may start at `begin`. `None` after the last

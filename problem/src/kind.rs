@@ -150,7 +150,7 @@ pub enum Problem {
     NoPeerAnswers { machines: Vec<String> },
     /// The ML-KEM exchange with these machines fails, so they get no packets.
     PostQuantumBlocked { machines: Vec<String> },
-    /// These machines are too old for ML-KEM, which this machine requires.
+    /// These machines are too old for ML-KEM, so they get no packets.
     PostQuantumUnsupported { machines: Vec<String> },
     /// The DHT does not answer, and no peer is connected.
     DhtSilentWhileAlone,

@@ -301,7 +301,7 @@ impl Problem {
                 "No packets are sent to {}, whose version has no post-quantum key exchange.",
                 listed(machines)
             ))
-            .remedy("Upgrade Hopmesh there, or set `session.require_post_quantum = false`."),
+            .remedy("Upgrade Hopmesh there."),
             Self::NoPeerAnswers { machines } => {
                 warning(format!("No other machine answers ({}).", listed(machines))).remedy(
                     "They may be asleep or switched off. If one is running, `hopmesh why MACHINE` \

@@ -57,8 +57,6 @@ pub(super) fn make_node(
         .handle_broadcast_consent(allows_broadcast(settings, network));
 
     node.peering_mut()
-        .require_post_quantum(settings.session.require_post_quantum);
-    node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
     node.logins_mut().restore(loaded.logins, clock::now());
@@ -87,8 +85,6 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
         exit_params(settings),
         clock::now(),
     );
-    node.peering_mut()
-        .require_post_quantum(settings.session.require_post_quantum);
     node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut()

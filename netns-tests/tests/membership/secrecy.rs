@@ -110,7 +110,8 @@ fn a_firewall_that_drops_the_post_quantum_exchange_gets_no_packets() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     let _ = a.run(&["nft", STRIP_POST_QUANTUM]).ok();
-    b.configure("[session]\nrequire_post_quantum = true\n");
+    // The setting is still accepted, but no longer lets packets pass.
+    b.configure("[session]\nrequire_post_quantum = false\n");
     let founder = a.up();
     b.join(&a.invite(&[]));
 

@@ -446,13 +446,6 @@ impl PeeringQueries<'_> {
 
 /// Counters and settings.
 impl PeeringCommands<'_> {
-    /// Sets whether every packet needs a session with an ML-KEM secret. Otherwise the first seconds
-    /// with a peer need none, and neither do peers that are too old for it.
-    pub fn require_post_quantum(&mut self, is_required: bool) {
-        self.node.transport.requires_post_quantum = is_required;
-        self.node.tables.outdate();
-    }
-
     /// Sets whether this node sends no UDP to its peers, and so reaches them only through streams.
     pub fn force_streams(&mut self, is_forced: bool, now: Instant) {
         let transport = &mut self.node.transport;

@@ -27,7 +27,7 @@ pub(crate) struct Roster {
 }
 
 /// The handshake state of a removed idle peer. Without it, an attacker could replay the
-/// peer's initiations, and get a second grace period without a post-quantum secret.
+/// peer's initiations, and its next packet would wait for another post-quantum secret.
 struct Dormant {
     highest_timestamp: u64,
     secrecy: Secrecy,
@@ -77,7 +77,7 @@ impl Roster {
     pub(super) fn keep_dormant(&mut self, peer: &mut Peer, members: &Members) {
         // Anybody can create any number of public members.
         let is_member = members.credentials(&peer.node).is_some() && !members.is_public(&peer.node);
-        let has_answered = peer.highest_timestamp > 0 || peer.secrecy.has_had_session();
+        let has_answered = peer.highest_timestamp > 0 || peer.last_handshake.is_some();
         if is_member && has_answered {
             let dormant = Dormant {
                 highest_timestamp: peer.highest_timestamp,

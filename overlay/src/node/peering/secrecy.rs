@@ -24,20 +24,16 @@ use std::time::{Duration, Instant};
 use wire::NodeId;
 use wire::control::Message;
 
-/// Whether we may send packets in the current session with a peer. Unless a secret `is_required`,
-/// the first seconds need none, and neither does a peer that is too old for ML-KEM.
-pub(super) fn may_carry_packets(peer: &Peer, is_required: bool) -> bool {
-    let is_excused = !peer.supports_ml_kem() || peer.secrecy.grace_end().is_some();
-    peer.is_post_quantum()
-        .is_some_and(|has_secret| has_secret || (is_excused && !is_required))
+/// Whether we may send packets in the current session with a peer.
+pub(super) fn may_carry_packets(peer: &Peer) -> bool {
+    peer.is_post_quantum() == Some(true)
 }
 
 /// Notes that a new session encrypts.
 pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
     peer.secrecy.renew();
     if peer.supports_ml_kem() {
-        let is_post_quantum = peer.is_post_quantum() == Some(true);
-        peer.secrecy.note_session(is_post_quantum, now);
+        peer.secrecy.note_session(may_carry_packets(peer), now);
     }
 }
 

@@ -125,7 +125,7 @@ impl SessionTable {
             peer.start_handshake(now);
         }
 
-        if peer.secrecy.end_grace(now) || !expired.is_empty() {
+        if !expired.is_empty() {
             transport.push(PeeringOutput::TablesChanged);
         }
         for held in expired {

@@ -38,11 +38,10 @@ impl Staging {
             return transport.push(PeeringOutput::Retry { node, packet });
         }
 
-        let awaits_secret = transport.awaits_secret(peer);
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
-        if awaits_secret {
+        if peer.awaits_secret() {
             secrecy::handle_waiting_packet(peer, now);
         } else {
             peer.need_session(now);
@@ -67,8 +66,7 @@ impl Staging {
     /// Releases the packets that waited for a session. The workers get the new tables first.
     pub(super) fn release(&mut self, node: NodeId, transport: &mut Transport) {
         transport.push(PeeringOutput::PublishTables);
-        let awaits_secret = |peer: &Peer| transport.awaits_secret(peer);
-        if transport.peers.get(&node).is_some_and(awaits_secret) {
+        if transport.peers.get(&node).is_some_and(Peer::awaits_secret) {
             return;
         }
 

@@ -93,7 +93,6 @@ pub(super) fn next_of_peers(
         let deadlines = [
             sessions.next_handshake(peer, now),
             due(peer.sessions.expiry(), WaitReason::Session),
-            due(peer.secrecy.grace_end(), WaitReason::Session),
             due(
                 peer.staged.front().map(|staged| staged.until),
                 WaitReason::StagedPacket,

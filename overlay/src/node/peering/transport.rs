@@ -30,8 +30,6 @@ pub(crate) struct Transport {
     pub(in crate::node) peers: Peers,
     /// All circuits. Only the module `circuit` can add or remove them.
     pub(in crate::node) circuits: CircuitTable,
-    /// Whether packets always need a session with an ML-KEM secret.
-    pub(in crate::node) requires_post_quantum: bool,
     /// Whether the owner allows no UDP. The node then behaves as in a network that blocks it.
     pub(in crate::node) is_stream_forced: bool,
     /// Raised by the first packet on an idle path.
@@ -166,15 +164,10 @@ impl Transport {
         Some((self.peers.direct_remote(&hop)?, forward))
     }
 
-    /// Whether a peer is connected, but its packets wait for a session with an ML-KEM secret.
-    pub(crate) fn awaits_secret(&self, peer: &Peer) -> bool {
-        peer.is_connected() && !secrecy::may_carry_packets(peer, self.requires_post_quantum)
-    }
-
     /// Whether there is a session for packets to a peer, and a path whose first hop we reach.
     pub(crate) fn can_send(&self, peer: &Peer) -> bool {
         peer.is_connected()
-            && !self.awaits_secret(peer)
+            && secrecy::may_carry_packets(peer)
             && peer
                 .primary_circuit()
                 .is_none_or(|label| self.first_hop(label).is_some())
@@ -206,7 +199,7 @@ impl Transport {
             // Just after a change of the path, packets are still shaped over the former one.
             let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
             let session = peer.sessions.current();
-            let for_packets = if secrecy::may_carry_packets(peer, self.requires_post_quantum) {
+            let for_packets = if secrecy::may_carry_packets(peer) {
                 session
             } else {
                 None

@@ -88,9 +88,8 @@ impl StatusQueries<'_> {
     fn missing_secrets(self, now: Instant) -> Vec<Problem> {
         let mut blocked = vec![];
         let mut too_old = vec![];
-        let transport = &self.node.transport;
-        for peer in transport.peers.connected() {
-            if !transport.awaits_secret(peer) {
+        for peer in self.node.transport.peers.values() {
+            if !peer.awaits_secret() || peer.awaits_eviction {
                 continue;
             }
             if !peer.supports_ml_kem() {

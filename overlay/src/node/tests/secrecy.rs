@@ -5,7 +5,7 @@ use super::handshake::is_initiation;
 use super::lab::{Flight, Lab};
 use super::revision::range;
 use crate::DropReason;
-use crate::limits::{KEM_ATTEMPTS_MAX, KEM_GRACE, REKEY_AFTER};
+use crate::limits::{KEM_ATTEMPTS_MAX, KEM_OVERDUE, REKEY_AFTER};
 use crate::runs::Evidence;
 use problem::Problem;
 use std::time::Duration;
@@ -59,10 +59,6 @@ fn data_on_the_wire(lab: &Lab) -> usize {
         )
     };
     lab.sent.iter().filter(is_data).count()
-}
-
-fn require(lab: &mut Lab, at: usize) {
-    lab.command(at, |node, _| node.peering_mut().require_post_quantum(true));
 }
 
 fn initiations(lab: &Lab) -> usize {
@@ -122,13 +118,12 @@ fn the_key_exchange_survives_message_loss() {
 }
 
 #[test]
-fn a_blocked_key_exchange_stops_packets_after_the_grace_and_is_reported() {
+fn a_blocked_key_exchange_stops_packets_and_is_reported() {
     let mut lab = blocked();
     lab.run(SECOND);
-    assert_eq!(lost_in(&mut lab, SECOND), 0, "the first packets must pass");
     assert_eq!(lab.view(0).problems, []);
 
-    lab.run(KEM_GRACE);
+    lab.run(KEM_OVERDUE);
     lab.sent.clear();
     lost_in(&mut lab, 20 * SECOND);
     assert_eq!(data_on_the_wire(&lab), 0);
@@ -187,7 +182,7 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
         peer.unwrap().runs.judge(run_of_clone, evidence, now);
 
         lab.lose = Box::new(|_| false);
-        lost_in(&mut lab, 3 * KEM_GRACE);
+        lost_in(&mut lab, 3 * KEM_OVERDUE);
         assert!(is_secret(&lab, 0, 1), "at {at}");
     }
 }
@@ -286,7 +281,7 @@ fn a_first_initiation_that_arrives_after_the_key_exchange_loses_no_packet() {
 }
 
 #[test]
-fn a_peer_that_has_lost_its_secret_gets_no_second_grace() {
+fn a_peer_that_has_lost_its_secret_gets_no_packets() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
     lab.lose = Box::new(is_ciphertext);
@@ -300,9 +295,8 @@ fn a_peer_that_has_lost_its_secret_gets_no_second_grace() {
 }
 
 #[test]
-fn with_the_setting_even_the_first_packet_waits_for_the_secret() {
+fn even_the_first_packet_waits_for_the_secret() {
     let mut lab = blocked();
-    require(&mut lab, 0);
     lab.sent.clear();
     lab.send(0, 1, b"x");
     lab.run(SECOND / 2);
@@ -315,12 +309,11 @@ fn with_the_setting_even_the_first_packet_waits_for_the_secret() {
 }
 
 #[test]
-fn with_the_setting_an_older_revision_gets_no_packets() {
+fn an_older_revision_gets_no_packets() {
     let mut lab = Lab::with_one_old(&["b"], 1);
     lab.machines[1].revisions = range(1, 2);
     lab.restart(1);
     lab.run(SECOND);
-    require(&mut lab, 0);
     lab.send(0, 1, b"x");
     lab.run(SECOND);
     assert!(lab.received(1).is_empty());
@@ -359,7 +352,7 @@ fn no_key_exchange_is_sent_to_an_older_revision() {
     lab.machines[1].revisions = range(1, 2);
     lab.restart(1);
     lab.run(SECOND);
-    assert_eq!(lost_in(&mut lab, REKEY_AFTER + 20 * SECOND), 0);
+    lost_in(&mut lab, REKEY_AFTER + 20 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().is_post_quantum, Some(false));
     assert_eq!(
         (
