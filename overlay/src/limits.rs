@@ -486,6 +486,9 @@ pub const USED_SESSION_LIFE: Duration = Duration::from_secs(180);
 /// this long, so that we can read on to an entry that undoes that. It is time for thousands of
 /// entries.
 pub const EVICTION_DELAY_MAX: Duration = Duration::from_secs(30);
+/// An admin reads the log of a revoked admin that calls it at most once in this time. One reading
+/// usually finds all its undelivered entries, and a thief must not keep the admin busy.
+pub const HEARING_PAUSE: Duration = Duration::from_secs(3600);
 /// A session without traffic is kept for this long after its handshake: a node that looks for
 /// neighbours only connects briefly.
 pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);

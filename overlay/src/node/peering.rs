@@ -216,6 +216,8 @@ pub(crate) enum PeeringOutput {
     Retry { node: NodeId, packet: Vec<u8> },
     /// A node with this verified credential was refused.
     RefusedCredential(Box<Chain>),
+    /// A revoked admin gets a session, only so that we can read its log.
+    Hearing(NodeId),
     /// A node has become a peer.
     Added(NodeId),
     /// A node is no longer a peer.

@@ -17,7 +17,7 @@ use wire::{EntryId, NodeId, Revision};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
-use crate::limits::{EVICTION_DELAY_MAX, PERSIST_DELAY, UNASKED_ENTRY_RATE};
+use crate::limits::{EVICTION_DELAY_MAX, HEARING_PAUSE, PERSIST_DELAY, UNASKED_ENTRY_RATE};
 use crate::node::CommandError;
 use crate::peer::Peer;
 use crate::state::StateFile;
@@ -37,10 +37,12 @@ pub(super) struct Entries {
     /// The nodes that our unsaved entries remove. They must still receive these.
     leaving: BTreeSet<NodeId>,
     postponed_eviction: Option<PostponedEviction>,
+    /// When we last began to read the log of each revoked admin.
+    hearings: BTreeMap<NodeId, Instant>,
 }
 
-/// A peer that the first part of its own log has made a former member. The rest of that log may undo
-/// this, and no other peer may be in reach. So we keep its session, only to read on.
+/// A former member that has a session only so that we can read its log. Either the first part of that
+/// log has removed it, and the rest may undo this. Or it [gets a hearing](Membership::may_hear).
 #[derive(Clone, Copy)]
 struct PostponedEviction {
     node: NodeId,
@@ -58,6 +60,7 @@ impl Entries {
             has_failed: false,
             leaving: BTreeSet::new(),
             postponed_eviction: None,
+            hearings: BTreeMap::new(),
         }
     }
 
@@ -336,6 +339,26 @@ impl Membership {
             let until = now + EVICTION_DELAY_MAX;
             self.entries.postponed_eviction = Some(PostponedEviction { node, until });
         }
+    }
+
+    /// Whether we accept a session with a refused node, only to read its log. A former admin may
+    /// have revoked a machine while it was cut off. That entry is void, but admins must learn of it.
+    pub(crate) fn may_hear(&self, node: &NodeId, now: Instant) -> bool {
+        let last = self.entries.hearings.get(node);
+        let is_due = last.is_none_or(|at| now >= *at + HEARING_PAUSE)
+            && self.entries.postponed_eviction.is_none();
+        self.is_admin()
+            && self.members.ledger.is_former_admin(node)
+            && self.members.is_former(node)
+            && (is_due || self.is_eviction_postponed(node))
+    }
+
+    /// Begins to read the log of a node that [`Membership::may_hear`] has accepted.
+    pub(crate) fn handle_hearing(&mut self, node: NodeId, now: Instant) {
+        self.entries.hearings.insert(node, now);
+        let until = now + EVICTION_DELAY_MAX;
+        let eviction = PostponedEviction { node, until };
+        self.entries.postponed_eviction.get_or_insert(eviction);
     }
 
     /// Whether a former member has its session only so that we can read the rest of its log.

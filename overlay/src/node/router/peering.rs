@@ -111,6 +111,7 @@ impl Node {
             PeeringOutput::RefusedCredential(chain) => {
                 self.membership.handle_refused_credential(*chain, now)
             }
+            PeeringOutput::Hearing(node) => self.membership.handle_hearing(node, now),
             PeeringOutput::Duplicate => self.membership.handle_duplicate(now),
             PeeringOutput::AddressesChanged => self.announce(now),
             PeeringOutput::LinkState(state) => {

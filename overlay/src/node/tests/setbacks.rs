@@ -215,6 +215,29 @@ fn a_void_revocation_is_held_until_an_admin_dismisses_it() {
 }
 
 #[test]
+fn a_revoked_admin_delivers_its_void_revocation_and_gets_nothing() {
+    let mut lab = Lab::with_two_admins();
+    let stolen = admit(&mut lab, FOUNDER, "stolen");
+    isolate(&mut lab, ADMIN);
+    lab.command(ADMIN, |node, now| node.revoke("stolen", now))
+        .unwrap();
+    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+        .unwrap();
+    lab.run(60 * SECOND);
+    let known = (lab.ledger(ADMIN).len(), lab.view(ADMIN).epoch);
+
+    heal(&mut lab);
+    lab.run(60 * SECOND);
+    assert!(!void_revocation(&lab, FOUNDER).1);
+    assert!(reaches(&mut lab, stolen, FOUNDER));
+
+    assert_eq!((lab.ledger(ADMIN).len(), lab.view(ADMIN).epoch), known);
+    assert!(!lab.connected(FOUNDER, ADMIN) && !reaches(&mut lab, ADMIN, FOUNDER));
+    let is_refused = |it: &Problem| matches!(it, Problem::ReportedAsRevoked { .. });
+    assert!(lab.view(ADMIN).problems.iter().any(is_refused));
+}
+
+#[test]
 fn a_member_releases_only_its_own_holds() {
     let (mut lab, stolen) = with_a_void_revocation();
     let dismissal = lab.command(MEMBER, |node, now| node.dismiss(&[], now));

@@ -163,6 +163,10 @@ impl Responder {
             return Err(DropReason::HandshakeFlood);
         }
         let noise_key = chain.claims().noise_key;
+        let is_hearing = context.membership.may_hear(&node, now);
+        if is_hearing {
+            context.transport.push(PeeringOutput::Hearing(node));
+        }
         context
             .transport
             .push(PeeringOutput::Credential(Box::new(chain)));
@@ -170,6 +174,7 @@ impl Responder {
             .accept_peer(node, noise_key, context, now)
             .ok_or(DropReason::HandshakeFlood)?;
 
+        peer.awaits_eviction |= is_hearing;
         peer.highest_timestamp = payload.timestamp;
         peer.clock = Some(ClockReading {
             unix_s: payload.unix_s,
@@ -255,11 +260,13 @@ impl Responder {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<Revision, HandshakeRefusal> {
-        if let Some(refusal) = context.membership.refusal(shown, context.system_s) {
+        let node = shown.claims().node;
+        if let Some(refusal) = context.membership.refusal(shown, context.system_s)
+            && !context.membership.may_hear(&node, now)
+        {
             return Err(refusal);
         }
 
-        let node = shown.claims().node;
         let revision = context
             .members
             .usable(self.revisions)

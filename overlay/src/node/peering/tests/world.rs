@@ -275,6 +275,7 @@ impl World {
             | PeeringOutput::Disconnected(_)
             | PeeringOutput::RefusedBy(..)
             | PeeringOutput::RefusedCredential(_)
+            | PeeringOutput::Hearing(_)
             | PeeringOutput::Duplicate
             | PeeringOutput::AddressesChanged
             | PeeringOutput::Ipv6Changed => self.machines[at].outputs.push(output),
