@@ -174,7 +174,9 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
         CommandError::UserExists(_) => CallErrorKind::Exists,
         CommandError::NoAdminAnswers | CommandError::HostSilent(_) => CallErrorKind::Timeout,
-        CommandError::NotRoot | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,
+        CommandError::OwnerBlocked(_)
+        | CommandError::NotRoot
+        | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,
         CommandError::NotAdmin
         | CommandError::NotWaiting(_)
         | CommandError::NoRootCopy

@@ -124,6 +124,9 @@ fn for_user(error: &CommandError) -> Option<String> {
             &format!("`hopmesh invite --user {user}` prints another invite")
         }
         CommandError::UserSuspended(user) => &format!("`hopmesh user resume {user}` ends that"),
+        CommandError::OwnerBlocked(_) => {
+            "run the command on another admin, or give the printed root key with --root-key FILE"
+        }
         CommandError::LoggedOut(_) => "the user must run `hopmesh login`",
         CommandError::UserDisputed(user) => {
             &format!("run `hopmesh user remove {user}`, and add a user for each")

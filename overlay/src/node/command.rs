@@ -242,6 +242,9 @@ pub enum CommandError {
     /// A user has this name.
     #[error("the user {0} exists already")]
     UserExists(Name),
+    /// This admin belongs to a user who is suspended, removed or logged out.
+    #[error("this admin belongs to {0}, who is blocked, so it can only take access away")]
+    OwnerBlocked(Name),
     /// This user is suspended.
     #[error("the user {0} is suspended")]
     UserSuspended(Name),

@@ -98,6 +98,9 @@ impl Membership {
 
         self.must_be_admin()?;
         let is_command = matches!(cause, Cause::Command { .. });
+        if is_command && !decision.only_takes_access() {
+            self.must_have_active_owner()?;
+        }
         if !is_command && !self.entries.budget.take(UNASKED_ENTRY_RATE, 1, context.now) {
             return Err(CommandError::LedgerFull);
         }
@@ -109,6 +112,19 @@ impl Membership {
                 self.decide_as_root(decision, cause, context)
             }
             signed => signed,
+        }
+    }
+
+    /// Fails if this machine's user is blocked, unless the root key is at hand. The user could
+    /// otherwise lift the block, or add a machine that it does not cover.
+    fn must_have_active_owner(&self) -> Result<(), CommandError> {
+        let ledger = &self.members.ledger;
+        let device = self.members.device_of(&self.members.own_id());
+        match ledger.ownership(&device) {
+            Some(it) if ledger.has_inactive_owner(&device) && self.root_key().is_err() => {
+                Err(CommandError::OwnerBlocked(it.user.clone()))
+            }
+            Some(_) | None => Ok(()),
         }
     }
 

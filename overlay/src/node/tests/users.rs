@@ -361,6 +361,45 @@ fn a_suspension_names_the_admin_that_it_cannot_block() {
 }
 
 #[test]
+fn a_suspended_admin_can_only_take_access_away() {
+    let mut lab = office();
+    let terms = InviteRequest {
+        role: InviteRole::Admin,
+        ..for_user("ana")
+    };
+    let invite = lab.invite(ADMIN, &terms);
+    let boss = lab.join_with(&invite, "boss");
+    lab.administer(|users, now| users.suspend(&name("ana"), now))
+        .unwrap();
+
+    let ways_back: [fn(&mut crate::Node, std::time::Instant) -> Option<CommandError>; 5] = [
+        |node, now| node.users_mut().resume(&name("ana"), now).err(),
+        |node, now| {
+            node.users_mut()
+                .link(&name("ana"), Some("a@b.example"), now)
+                .err()
+        },
+        |node, now| node.users_mut().assign("boss", None, now).err(),
+        |node, now| {
+            node.users_mut()
+                .assign("desk", Some(name("bob")), now)
+                .err()
+        },
+        |node, now| node.invite(&any_member(), now).err(),
+    ];
+    for (number, way) in ways_back.into_iter().enumerate() {
+        let blocked = CommandError::OwnerBlocked(name("ana"));
+        assert_eq!(lab.command(boss, way), Some(blocked), "{number}");
+    }
+    lab.command(boss, |node, now| node.revoke("laptop", now))
+        .unwrap();
+
+    lab.administer(|users, now| users.resume(&name("ana"), now))
+        .unwrap();
+    lab.invite(boss, &any_member());
+}
+
+#[test]
 fn a_machine_has_either_tags_or_a_user() {
     let mut lab = office();
     let mut tag = |machine: &str| {
