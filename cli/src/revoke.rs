@@ -1,4 +1,4 @@
-//! `revoke`: removes machines, and names or cancels the invites with which they could return.
+//! `revoke`: removes machines, and cancels the invites with which they could return.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -20,15 +20,23 @@ const LOSSES: &str = "losses/";
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
     hopmesh revoke laptop\n  \
-    hopmesh revoke runner-1 runner-2 phone --cancel-invites\n\n\
+    hopmesh revoke laptop --with-added\n  \
+    hopmesh revoke runner-1 runner-2 phone --keep-invites\n\n\
+    It also cancels the open invites with which a machine could join again. \
     `hopmesh invite --replace MACHINE` gives the name and addresses of a revoked machine to a new \
     one. `hopmesh approve MACHINE` lifts a revocation. Revoking an admin needs the root key.")]
 pub(super) struct Revoke {
     /// Name, mesh address or ID prefix of each machine or guest
     #[arg(value_name = "MACHINE|GUEST", value_parser = value::node, required = true)]
     machines: Vec<String>,
-    /// Also cancel the open invites with which the machines could join again
+    /// Also remove the machines and guests that were added from these machines, as after a theft
     #[arg(long)]
+    with_added: bool,
+    /// Keep the open invites with which the machines could join again
+    #[arg(long)]
+    keep_invites: bool,
+    /// Cancel those invites, which is the default
+    #[arg(long, conflicts_with = "keep_invites")]
     cancel_invites: bool,
     /// Do not ask first
     #[arg(long, short = 'y')]
@@ -36,7 +44,11 @@ pub(super) struct Revoke {
 }
 
 impl Revoke {
-    pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
+    pub(super) fn run(
+        mut self,
+        context: &mut Context<'_>,
+        err: &mut dyn Write,
+    ) -> Result<(), Failure> {
         let mut lender = Lender::reach(context)?;
         // A machine's records end with its revocation. A failure must not prevent that.
         let losses = losses(&lender.daemon).unwrap_or_default();
@@ -44,14 +56,7 @@ impl Revoke {
             self.ask(&mut lender, &losses, err)?;
         }
 
-        // A daemon of version 0.2 can only revoke one machine.
-        let mut machines = match &self.machines[..] {
-            [node] if !self.cancel_invites => vec![lender.call(err, async |client| {
-                let request = api::RevokeRequest { node: node.clone() };
-                client.membership().revoke(request).await
-            })?],
-            _ => revoke_all(&self.request(), &mut lender, err)?,
-        };
+        let mut machines = revoke_all(&self.request(), &mut lender, err)?;
         for machine in &mut machines {
             for warning in warnings_about(machine, &losses) {
                 machine.warnings.push(warning.text.clone());
@@ -70,13 +75,16 @@ impl Revoke {
         api::RevokeMachinesRequest {
             machines: self.machines.clone(),
             cancel_invites: self.cancel_invites,
+            keep_invites: self.keep_invites,
+            with_added: self.with_added,
             is_dry_run: false,
         }
     }
 
-    /// Shows what the command would do, and fails unless the user agrees.
+    /// Shows what the command would do, offers to remove the added devices too, and fails unless the
+    /// user agrees.
     fn ask(
-        &self,
+        &mut self,
         lender: &mut Lender,
         losses: &[api::Record],
         err: &mut dyn Write,
@@ -87,10 +95,20 @@ impl Revoke {
         };
         let machines = revoke_all(&dry_run, lender, err)?;
 
-        for warning in machines.iter().flat_map(|it| warnings_about(it, losses)) {
-            let _the_question_fails_too = writeln!(err, "Warning: {}", warning.text);
+        let added = Vec::from_iter(machines.iter().filter_map(added_from)).join("; ");
+        if !added.is_empty() && question::confirm(&format!("{added}. Remove those too?"), err)? {
+            self.with_added = true;
+            return self.ask(lender, losses, err);
         }
-        if !question::confirm(&question_about(&machines, self.cancel_invites), err)? {
+
+        for machine in &machines {
+            let warnings = warnings_about(machine, losses).into_iter();
+            let warnings = warnings.map(|warning| format!("Warning: {}", warning.text));
+            for line in guests_of(machine).into_iter().chain(warnings) {
+                let _the_question_fails_too = writeln!(err, "{line}");
+            }
+        }
+        if !question::confirm(&question_about(&machines, !self.keep_invites), err)? {
             return Err(Failure::Failed("nothing was changed".to_owned()));
         }
         Ok(())
@@ -135,6 +153,19 @@ fn warnings_about(machine: &RevokeReply, losses: &[api::Record]) -> Vec<api::Not
     own.filter_map(warning).collect()
 }
 
+/// Example: `These guests of nas lose their access with it: phone, tablet.`
+fn guests_of(machine: &RevokeReply) -> Option<String> {
+    let (host, guests) = (&machine.node, machine.guests.join(", "));
+    (!guests.is_empty())
+        .then(|| format!("These guests of {host} lose their access with it: {guests}."))
+}
+
+/// Example: `laptop has added desk, phone@nas`
+fn added_from(machine: &RevokeReply) -> Option<String> {
+    let (origin, added) = (&machine.node, machine.kept_members.join(", "));
+    (!added.is_empty()).then(|| format!("{origin} has added {added}"))
+}
+
 /// Example: `Revoke laptop (id a0a1a2a3a4), and cancel the invite k3vq7dma?`
 fn question_about(machines: &[RevokeReply], cancels_invites: bool) -> String {
     let describe = |machine: &RevokeReply| match machine.host.as_str() {
@@ -161,6 +192,7 @@ fn question_about(machines: &[RevokeReply], cancels_invites: bool) -> String {
 
 fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
     let mut lines: Vec<String> = machines.iter().map(result).collect();
+    lines.extend(machines.iter().filter_map(guests_of));
 
     let cancelled = machines.iter().flat_map(|it| &it.cancelled_invites);
     for id in invite_ids(cancelled) {
@@ -177,13 +209,11 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
             "{names} can join again with the open invite {id}: `{cancel}` prevents that"
         ));
     }
-    for admin in machines.iter().filter(|it| !it.kept_members.is_empty()) {
+    for added in machines.iter().filter_map(added_from) {
         let log = context.command_line("log");
         warnings.push(format!(
-            "the machines that {} has admitted stay members: {}. If it was stolen, check `{log}`, \
-             and revoke those that you do not know",
-            admin.node,
-            admin.kept_members.join(", ")
+            "{added}. They stay members: if it was stolen, check `{log}`, and revoke those that \
+             you do not know"
         ));
     }
     for warning in machines.iter().flat_map(|machine| &machine.warnings) {

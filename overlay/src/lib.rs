@@ -73,7 +73,9 @@ pub use node::{
     CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
     UserQueries, UserView,
 };
-pub use node::{Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange};
+pub use node::{
+    Dependants, Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange,
+};
 pub use node::{
     LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Renewal, Tokens,
     VerifiedToken,

@@ -28,7 +28,7 @@
 //! changes nothing.
 //!
 //! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`,
-//! `root_key`, `open` and `ephemeral`. `command` contains the errors of all commands.
+//! `dependants`, `root_key`, `open` and `ephemeral`. `command` contains the errors of all commands.
 
 mod access;
 mod administration;
@@ -37,6 +37,7 @@ mod budgets;
 mod certificates;
 mod clock;
 mod command;
+mod dependants;
 mod directory;
 mod ephemeral;
 mod invites;
@@ -64,6 +65,7 @@ pub use certificates::{CertificatesCommands, CertificatesQueries};
 pub(crate) use clock::ClockReading;
 pub use clock::{ClockCommands, ClockQueries};
 pub use command::{CommandError, Dismissal, InviteRequest, Selected};
+pub use dependants::Dependants;
 pub use directory::AppRecordError;
 pub use directory::{DirectoryCommands, DirectoryQueries};
 pub use invites::{InviteState, InviteView};

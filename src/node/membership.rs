@@ -156,7 +156,8 @@ impl Node {
         Ok(link.await?.to_string())
     }
 
-    /// Removes the member with this name, id or mesh address from the network for good.
+    /// Removes the member with this name, id or mesh address from the network for good, and
+    /// cancels the invites with which it could return.
     ///
     /// # Errors
     /// [`Error::Denied`] unless this node is an admin; [`Error::NotFound`] if there is no such

@@ -7207,9 +7207,13 @@ pub struct RevokeReply {
     /// The invites of that kind that this call has cancelled, as they were before.
     #[prost(message, repeated, tag = "8")]
     pub cancelled_invites: ::prost::alloc::vec::Vec<InviteSummary>,
-    /// Of an admin: the names of the machines that it has admitted. They stay members.
+    /// The names of the machines that were added from this one, directly or not, and of such guests as NAME@HOST. They
+    /// stay members.
     #[prost(string, repeated, tag = "9")]
     pub kept_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names of its own guests, which lose their access with it.
+    #[prost(string, repeated, tag = "10")]
+    pub guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Request to revoke several machines.
 #[derive(serde::Serialize)]
@@ -7220,12 +7224,18 @@ pub struct RevokeMachinesRequest {
     /// Name, mesh address or ID prefix of each node or guest.
     #[prost(string, repeated, tag = "1")]
     pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether to cancel the open invites with which these machines could join again.
+    /// Has no effect: the invites are cancelled unless keep_invites is set.
     #[prost(bool, tag = "2")]
     pub cancel_invites: bool,
     /// Whether to change nothing, and only return the machines and their open invites.
     #[prost(bool, tag = "3")]
     pub is_dry_run: bool,
+    /// Whether to keep the open invites with which these machines could join again.
+    #[prost(bool, tag = "4")]
+    pub keep_invites: bool,
+    /// Whether to also remove the machines and guests that were added from these machines.
+    #[prost(bool, tag = "5")]
+    pub with_added: bool,
 }
 /// The revoked machines.
 #[derive(serde::Serialize)]
@@ -7779,7 +7789,8 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Delegate"));
             self.inner.unary(req, path, codec).await
         }
-        /// Permanently removes a node or a guest from the network. Requires an admin, except for a guest of this node.
+        /// Permanently removes a node or a guest from the network, and cancels the invites with which it could return.
+        /// Requires an admin, except for a guest of this node.
         pub async fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeRequest>,
@@ -8113,7 +8124,8 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::DelegateRequest>,
         ) -> std::result::Result<tonic::Response<super::DelegateReply>, tonic::Status>;
-        /// Permanently removes a node or a guest from the network. Requires an admin, except for a guest of this node.
+        /// Permanently removes a node or a guest from the network, and cancels the invites with which it could return.
+        /// Requires an admin, except for a guest of this node.
         async fn revoke(
             &self,
             request: tonic::Request<super::RevokeRequest>,

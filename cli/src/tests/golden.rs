@@ -211,7 +211,8 @@ fn invite_assign_revoke_down_leave() {
         (
             &["revoke", "b"],
             json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [],
-                    "warning_details": [], "open_invites": [], "cancelled_invites": [], "kept_members": [] }),
+                    "warning_details": [], "open_invites": [], "cancelled_invites": [], "kept_members": [],
+                    "guests": [] }),
         ),
         (&["down"], json!({ "ok": true })),
         (&["leave"], json!({ "ok": true })),
@@ -303,13 +304,11 @@ pub(super) fn admin() -> FakeDaemon {
                 warning_details: vec![],
             })
         })
-        .on(move |api::RevokeRequest { node }| {
-            Ok(api::RevokeReply {
-                node,
-                id: id(),
-                ..<_>::default()
-            })
-        })
+        .on(super::ledger::revokes(api::RevokeReply {
+            node: "b".into(),
+            id: id(),
+            ..<_>::default()
+        }))
         .on(|_: api::DownRequest| Ok(api::DownReply {}))
         .on(|_: api::LeaveRequest| Ok(api::LeaveReply {}))
 }

@@ -12,6 +12,16 @@ fn texts(texts: &[&str]) -> Vec<String> {
     texts.iter().map(ToString::to_string).collect()
 }
 
+/// A method that answers each revocation with this machine.
+pub(super) fn revokes(
+    machine: api::RevokeReply,
+) -> impl FnMut(api::RevokeMachinesRequest) -> Result<api::RevokeMachinesReply, Status> {
+    move |_| {
+        let machines = vec![machine.clone()];
+        Ok(api::RevokeMachinesReply { machines })
+    }
+}
+
 /// A method that records its name, and then gives this answer.
 fn recorded<R, A: Clone>(
     calls: &Sender<&'static str>,
@@ -42,10 +52,12 @@ fn key_file(daemon: &FakeDaemon, content: &str) -> String {
 fn arguments_reach_the_daemon() {
     let revoke = api::RevokeMachinesRequest {
         machines: texts(&["b", "c"]),
-        cancel_invites: true,
-        is_dry_run: false,
+        keep_invites: true,
+        with_added: true,
+        ..<_>::default()
     };
-    assert_sends::<_, api::RevokeMachinesReply>(&["revoke", "b", "c", "--cancel-invites"], revoke);
+    let words = ["revoke", "b", "c", "--keep-invites", "--with-added"];
+    assert_sends::<_, api::RevokeMachinesReply>(&words, revoke);
 
     let node = "b".to_owned();
     assert_sends::<_, api::ApproveReply>(&["approve", "b"], api::ApproveRequest { node });
@@ -103,21 +115,18 @@ fn a_revocation_names_each_open_invite_and_each_warning_once() {
 }
 
 #[test]
-fn the_revocation_of_an_admin_names_the_machines_that_it_has_admitted() {
-    let daemon = FakeDaemon::new().on(|request: api::RevokeRequest| {
-        Ok(api::RevokeReply {
-            node: request.node,
-            kept_members: texts(&["evil", "nas"]),
-            ..<_>::default()
-        })
-    });
+fn a_revocation_names_the_guests_that_go_and_the_added_devices_that_stay() {
+    let daemon = FakeDaemon::new().on(revokes(api::RevokeReply {
+        node: "b".into(),
+        guests: texts(&["phone"]),
+        kept_members: texts(&["evil", "nas"]),
+        ..<_>::default()
+    }));
 
     let out = daemon.run(&["revoke", "b"]).out;
 
-    assert!(
-        out.contains("b has admitted stay members: evil, nas."),
-        "{out}"
-    );
+    assert!(out.contains("lose their access with it: phone."), "{out}");
+    assert!(out.contains("b has added evil, nas. They stay"), "{out}");
 }
 
 #[test]
@@ -140,13 +149,11 @@ fn a_revocation_names_the_data_that_only_that_machine_has() {
                 is_complete: true,
             })]
         })
-        .on(|request: api::RevokeRequest| {
-            Ok(api::RevokeReply {
-                node: request.node,
-                id: "b0".into(),
-                ..<_>::default()
-            })
-        });
+        .on(revokes(api::RevokeReply {
+            node: "b".into(),
+            id: "b0".into(),
+            ..<_>::default()
+        }));
 
     let out = daemon.run(&["revoke", "b"]).out;
 

@@ -97,14 +97,12 @@ fn changes_that_older_machines_ignore_print_a_warning() {
             warning_details: vec![],
         })
     };
-    let revoke = move |api::RevokeRequest { node }| {
-        Ok(api::RevokeReply {
-            node,
-            host: "c".to_owned(),
-            warnings: warnings(),
-            ..api::RevokeReply::default()
-        })
-    };
+    let revoke = super::ledger::revokes(api::RevokeReply {
+        node: "phone".to_owned(),
+        host: "c".to_owned(),
+        warnings: warnings(),
+        ..api::RevokeReply::default()
+    });
     let daemon = FakeDaemon::new()
         .on(demote)
         .on(revoke)

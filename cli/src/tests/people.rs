@@ -34,7 +34,7 @@ fn names_cannot_inject_terminal_escapes() {
         assert!(!out.contains('\u{202e}'));
     }
     let refusal = || Err::<(), _>(Status::not_found("no\x1b[1m node\n is"));
-    let daemon = FakeDaemon::new().on(move |_: api::RevokeRequest| refusal());
+    let daemon = FakeDaemon::new().on(move |_: api::RevokeMachinesRequest| refusal());
     assert_eq!(daemon.run(&["revoke", "b"]).err, "hopmesh: no[1m node is\n");
 }
 

@@ -398,7 +398,6 @@ fn arguments_about_members_reach_the_daemon() {
         address: "fd12::9".to_owned(),
     };
     assert_sends::<_, api::AssignReply>(&["assign", "b", "fd12::9"], request);
-    assert_sends::<_, api::RevokeReply>(&["revoke", "b"], api::RevokeRequest { node: node() });
     let services = ["web", "db"].map(str::to_owned).to_vec();
     let request = api::DelegateRequest {
         node: node(),

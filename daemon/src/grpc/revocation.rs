@@ -1,8 +1,9 @@
-//! Revokes nodes and guests, and finds the invites with which they could return.
+//! Revokes nodes and guests, and cancels the invites with which they could return.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
-use overlay::{CommandError, InviteView, Node, Selected, ZoneGuest};
+use overlay::{CommandError, Dependants, InviteView, Node, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
 use tonic::Status;
@@ -14,8 +15,8 @@ use crate::control_thread::ControlThread;
 /// A machine that has passed the checks for its revocation.
 enum Target {
     Guest(ZoneGuest),
-    /// A node, and the open invites with which it could return.
-    Node(Selected, Vec<InviteView>),
+    /// A node, the open invites with which it could return, and its dependants that are no targets.
+    Node(Selected, Vec<InviteView>, Dependants),
 }
 
 impl ControlThread {
@@ -30,35 +31,32 @@ impl ControlThread {
             return Err(invalid("name at least one machine"));
         }
 
-        if self
-            .run(|driver| Ok(driver.node.users().needs_admin()))
-            .await?
-        {
-            let (is_dry_run, cancels_invites) = (request.is_dry_run, request.cancel_invites);
-            return self
-                .revoke_own(selectors, is_dry_run, cancels_invites)
-                .await;
-        }
-
+        let with_added = request.with_added;
         let to_check = selectors.clone();
         let checked = self.run(move |driver| {
             let node = &driver.node;
-            let targets = select(node, &to_check, clock::now()).map_err(status)?;
-            let replies = targets.iter().map(|target| describe(node, target, &[]));
-            Ok((replies.collect(), has_admin(node, &targets)))
+            let targets = select(node, &to_check, with_added, clock::now()).map_err(status)?;
+            let replies = Vec::from_iter(targets.iter().map(|it| describe(node, it, &[])));
+            let has_admin = has_admin(node, &targets);
+            Ok((targets, replies, has_admin, node.users().needs_admin()))
         });
-        let (preview, has_admin) = checked.await?;
+        let (targets, preview, has_admin, needs_admin) = checked.await?;
         if request.is_dry_run {
             return Ok(preview);
         }
 
+        if needs_admin {
+            return self
+                .revoke_own(targets, preview, request.keep_invites)
+                .await;
+        }
         if has_admin {
             self.catch_up().await?;
         }
         self.change(move |node, now| {
             // Entries may have arrived since the first check.
-            let targets = select(node, &selectors, now)?;
-            revoke(node, targets, request.cancel_invites, now)
+            let targets = select(node, &selectors, with_added, now)?;
+            revoke(node, targets, request.keep_invites, now)
         })
         .await
     }
@@ -66,33 +64,19 @@ impl ControlThread {
     /// The same on a user's machine, which asks an admin for each of the user's devices.
     async fn revoke_own(
         &self,
-        selectors: Vec<String>,
-        is_dry_run: bool,
-        cancels_invites: bool,
+        targets: Vec<Target>,
+        mut replies: Vec<api::RevokeReply>,
+        keeps_invites: bool,
     ) -> Result<Vec<api::RevokeReply>, Status> {
-        let checked = self.run(move |driver| {
-            let node = &driver.node;
-            let targets = select(node, &selectors, clock::now()).map_err(status)?;
-            let with_reply = |target| (Target::selector(&target), describe(node, &target, &[]));
-            Ok(Vec::from_iter(targets.into_iter().map(with_reply)))
-        });
-        let (selectors, mut replies): (Vec<_>, Vec<_>) = checked.await?.into_iter().unzip();
-        if is_dry_run {
+        for target in targets {
+            self.remove_own_device(target.selector()).await?;
+        }
+        if keeps_invites {
             return Ok(replies);
         }
 
-        for selector in selectors {
-            self.remove_own_device(selector).await?;
-        }
-        if !cancels_invites {
-            return Ok(replies);
-        }
-
-        for reply in &mut replies {
-            reply.cancelled_invites = std::mem::take(&mut reply.open_invites);
-            for invite in &reply.cancelled_invites {
-                self.remove_invite(invite.id.clone()).await?;
-            }
+        for id in mark_cancelled(&mut replies) {
+            self.remove_invite(id).await?;
         }
         Ok(replies)
     }
@@ -119,36 +103,66 @@ impl Target {
     fn selector(&self) -> String {
         match self {
             Self::Guest(guest) => guest.v6.to_string(),
-            Self::Node(selected, _) => selected.node.to_string(),
+            Self::Node(selected, ..) => selected.node.to_string(),
         }
     }
 }
 
 /// Finds each machine once. Guests come first, because they disappear with their hosts.
-fn select(node: &Node, selectors: &[String], now: Instant) -> Result<Vec<Target>, CommandError> {
+fn select(
+    node: &Node,
+    selectors: &[String],
+    with_added: bool,
+    now: Instant,
+) -> Result<Vec<Target>, CommandError> {
     let mut guests: Vec<ZoneGuest> = vec![];
-    let mut nodes: Vec<Selected> = vec![];
+    let mut nodes: Vec<(Selected, Dependants)> = vec![];
     for selector in selectors {
         if node.naming().is_guest(selector) {
-            let guest = select_guest(node, selector)?;
-            guests.retain(|other| other.v6 != guest.v6);
-            guests.push(guest);
+            guests.push(select_guest(node, selector)?);
         } else {
-            let selected = match node.users().request_for_removal(selector)? {
-                Some(_) => node.select(selector)?,
-                None => node.select_revocable(selector)?,
-            };
-            nodes.retain(|other| other.node != selected.node);
-            nodes.push(selected);
+            let selected = select_node(node, selector)?;
+            let dependants = node.dependants_of(&selected.node);
+            nodes.push((selected, dependants));
         }
     }
 
-    let guests = guests.into_iter().map(Target::Guest);
-    let nodes = nodes.into_iter().map(|selected| {
+    if with_added {
+        for (_, dependants) in nodes.clone() {
+            for guest in dependants.added_guests {
+                guests.push(select_guest(node, &guest.v6.to_string())?);
+            }
+            for added in dependants.added_machines {
+                let selected = select_node(node, &added.node.to_string())?;
+                let own_guests = Dependants {
+                    guests: node.guests_of(&added.node),
+                    ..<_>::default()
+                };
+                nodes.push((selected, own_guests));
+            }
+        }
+    }
+
+    let mut addresses = BTreeSet::new();
+    guests.retain(|guest| addresses.insert(guest.v6));
+    let mut ids = BTreeSet::new();
+    nodes.retain(|(selected, _)| ids.insert(selected.node));
+
+    let nodes = nodes.into_iter().map(|(selected, mut others)| {
+        others.added_machines.retain(|it| !ids.contains(&it.node));
+        others.added_guests.retain(|it| !addresses.contains(&it.v6));
         let invites = node.invites_of(&selected.node, now);
-        Target::Node(selected, invites)
+        Target::Node(selected, invites, others)
     });
-    Ok(guests.chain(nodes).collect())
+    Ok(guests.into_iter().map(Target::Guest).chain(nodes).collect())
+}
+
+/// Finds a node that this node may revoke, or ask an admin to revoke.
+fn select_node(node: &Node, selector: &str) -> Result<Selected, CommandError> {
+    match node.users().request_for_removal(selector)? {
+        Some(_) => node.select(selector),
+        None => node.select_revocable(selector),
+    }
 }
 
 /// Finds a guest that this node may remove.
@@ -164,7 +178,7 @@ fn select_guest(node: &Node, selector: &str) -> Result<ZoneGuest, CommandError> 
 
 fn has_admin(node: &Node, targets: &[Target]) -> bool {
     targets.iter().any(|target| match target {
-        Target::Node(selected, _) => node.is_admin(&selected.node),
+        Target::Node(selected, ..) => node.is_admin(&selected.node),
         Target::Guest(_) => false,
     })
 }
@@ -172,39 +186,42 @@ fn has_admin(node: &Node, targets: &[Target]) -> bool {
 fn revoke(
     node: &mut Node,
     targets: Vec<Target>,
-    cancels_invites: bool,
+    keeps_invites: bool,
     now: Instant,
 ) -> Result<Vec<api::RevokeReply>, CommandError> {
+    // The invites end last, because a provisional member disappears with its invite.
     let mut revoked = vec![];
     for target in targets {
-        let (kept_members, warnings) = match &target {
-            Target::Guest(guest) => (vec![], remove_guest(node, &guest.v6.to_string(), now)?.1),
-            Target::Node(selected, _) => {
-                let change = node.revoke(&selected.node.to_string(), now)?;
-                (change.kept_members, change.warnings)
-            }
+        let selector = target.selector();
+        let warnings = match &target {
+            Target::Guest(_) => remove_guest(node, &selector, now)?.1,
+            Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
         };
-        revoked.push(api::RevokeReply {
-            kept_members: texts(kept_members),
-            ..describe(node, &target, &warnings)
-        });
+        revoked.push(describe(node, &target, &warnings));
     }
 
-    for reply in &mut revoked {
-        // The end of an admin, or an earlier turn of this loop, may have cancelled an invite.
+    if keeps_invites {
+        // The end of an admin cancels its invites all the same.
         let open = open_invites(node, now);
-        reply
-            .open_invites
-            .retain(|invite| open.contains(&invite.id));
-
-        if cancels_invites {
-            reply.cancelled_invites = std::mem::take(&mut reply.open_invites);
-            for invite in &reply.cancelled_invites {
-                node.cancel_invite(&invite.id, now)?;
-            }
+        for reply in &mut revoked {
+            reply.open_invites.retain(|it| open.contains(&it.id));
+        }
+    } else {
+        for id in mark_cancelled(&mut revoked) {
+            node.cancel_invite(&id, now)?;
         }
     }
     Ok(revoked)
+}
+
+/// Lists the open invites of these replies as cancelled. Returns their IDs.
+fn mark_cancelled(replies: &mut [api::RevokeReply]) -> BTreeSet<String> {
+    let mut ids = BTreeSet::new();
+    for reply in replies {
+        reply.cancelled_invites = std::mem::take(&mut reply.open_invites);
+        ids.extend(reply.cancelled_invites.iter().map(|it| it.id.clone()));
+    }
+    ids
 }
 
 /// Removes a guest of any node. Returns it with the warnings about machines that would ignore that.
@@ -243,14 +260,26 @@ fn describe(node: &Node, target: &Target, warnings: &[Warning]) -> api::RevokeRe
             host: guest.host_name.to_string(),
             ..common
         },
-        Target::Node(selected, invites) => api::RevokeReply {
+        Target::Node(selected, invites, dependants) => api::RevokeReply {
             node: selected.name.to_string(),
             id: selected.node.to_string(),
             keeps_key: !rotates_key(node),
             open_invites: invites.iter().cloned().map(summary).collect(),
+            guests: texts(dependants.guests.iter().map(|guest| &guest.name)),
+            kept_members: names_of_added(dependants),
             ..common
         },
     }
+}
+
+fn names_of_added(dependants: &Dependants) -> Vec<String> {
+    let machines = dependants.added_machines.iter();
+    let guests = dependants.added_guests.iter();
+    let guests = guests.map(|it| format!("{}@{}", it.name, it.host_name));
+    machines
+        .map(|it| it.name.to_string())
+        .chain(guests)
+        .collect()
 }
 
 /// Whether a revocation makes this node rotate the network key.

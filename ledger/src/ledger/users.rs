@@ -4,7 +4,7 @@ use wire::user::Owner;
 use wire::{Name, NodeId};
 
 use super::Ledger;
-use crate::{AccountId, Decision, Device, Invite, Ownership, Sso, User, UserChange};
+use crate::{AccountId, Decision, Device, Invite, Ownership, Sso, Statement, User, UserChange};
 
 impl Ledger {
     /// A user. One whose removal is held counts as suspended.
@@ -128,6 +128,13 @@ impl Ledger {
     pub fn invites_for(&self, user: &Name) -> impl Iterator<Item = &Invite> + use<'_> {
         let entries = self.judge.index.users.get(user).into_iter();
         self.invites_at(entries.flat_map(|it| it.invites.iter().copied()))
+    }
+
+    /// The statements that a user has asked for.
+    pub fn requests_of(&self, user: &Name) -> impl Iterator<Item = Statement> + use<'_> {
+        let entries = self.judge.index.users.get(user).into_iter();
+        let requests = entries.flat_map(|it| it.requests.iter().copied());
+        requests.filter_map(|it| self.graph().statement(it))
     }
 
     /// The number of entries that a user has asked for since a time, in seconds since 1970.

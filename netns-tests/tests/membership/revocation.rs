@@ -5,6 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, stop_ping, wait_until};
 
+use super::secrecy::ON_A_TERMINAL;
+
 /// The last packet of a revoked node must arrive within this time.
 const EXCLUSION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -217,16 +219,58 @@ fn revoke_takes_several_machines_and_names_or_cancels_their_invites() {
     }
     let is_revoked = |name| peer(&a.everybody(), name)["state"] == "revoked";
 
-    let done = a.hopmesh(&["revoke", "b"]);
+    let done = a.hopmesh(&["revoke", "b", "--keep-invites"]);
     let said = format!("{}{}", done.stdout, done.stderr);
     assert!(done.code == Some(0) && said.contains(&id[..8]), "{done:?}");
 
     a.refused(&["revoke", "c", "nobody"], &["nobody"]);
     assert!(!is_revoked("c"), "a refused command must revoke no machine");
 
-    a.json(&["revoke", "c", "d", "--cancel-invites"]);
+    a.json(&["revoke", "c", "d"]);
     assert_eq!(["b", "c", "d"].map(is_revoked), [true; 3]);
     late.refused(&["join", invite], &["cancelled"]);
+}
+
+#[test]
+fn revoke_lists_the_devices_of_a_stolen_machine_before_it_asks_and_can_remove_them() {
+    let lab = Lab::new();
+    let [hq, own, laptop, desk, late] =
+        ["hq", "own", "laptop", "desk", "late"].map(|name| lab.machine(name));
+    hq.configure("[guests]\nfor_users = true\n");
+    hq.up();
+    hq.json(&["user", "add", "ana", "--no-invite"]);
+    own.join(&hq.invite(&["--user", "ana"]));
+    laptop.join(&hq.invite(&["--user", "ana"]));
+    laptop.json(&["guest", "add", "watch"]);
+
+    // The thief adds a machine, and from there a phone and an invite.
+    desk.join(&laptop.invite(&[]));
+    desk.json(&["guest", "add", "phone", "--host", "hq"]);
+    let unused = desk.invite(&[]);
+    let guests = || hq.json(&["guest", "list"]).to_string();
+    wait_until("the admin knows both guests", DEADLINE, || {
+        (guests().contains("watch") && guests().contains("phone")).then_some(())
+    });
+
+    let asked = hq.launch(&ON_A_TERMINAL, &["revoke", "laptop"], Some(b"n\nn\n"));
+    let said = asked.done(DEADLINE).stdout;
+    for words in [
+        "laptop has added desk, phone@hq.",
+        "with it: watch.",
+        "cancel the invite",
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+
+    let asked = hq.launch(&ON_A_TERMINAL, &["revoke", "laptop"], Some(b"y\ny\n"));
+    let _ = asked.done(DEADLINE).ok();
+    let is_revoked = |name| peer(&hq.everybody(), name)["state"] == "revoked";
+    assert_eq!(
+        ["laptop", "desk", "own"].map(is_revoked),
+        [true, true, false]
+    );
+    assert!(!guests().contains("phone"), "{}", guests());
+    late.refused(&["join", &unused], &["cancelled"]);
 }
 
 #[test]

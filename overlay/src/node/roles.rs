@@ -90,11 +90,28 @@ impl Node {
         selected.map_err(|error| self.with_root_key_holder(error))
     }
 
-    /// Removes a node from the network.
+    /// Removes a node from the network, and cancels [its invites](Node::invites_of).
+    ///
+    /// # Errors
+    /// [`CommandError`]; the invites are unchanged.
+    pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
+        let invites = self.invites_of(&self.select_revocable(selector)?.node, now);
+        let change = self.revoke_keeping_invites(selector, now)?;
+        for invite in invites {
+            self.cancel_invite(&invite.terms.id.to_string(), now)?;
+        }
+        Ok(change)
+    }
+
+    /// Removes a node from the network. It can return under new keys with one of its invites.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
-    pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
+    pub fn revoke_keeping_invites(
+        &mut self,
+        selector: &str,
+        now: Instant,
+    ) -> Result<RoleChange, CommandError> {
         let selected = self.select_revocable(selector)?;
         let node = selected.node;
         let mut change = if self.membership.needs_end(&node) {

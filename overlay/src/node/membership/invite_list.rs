@@ -215,14 +215,8 @@ impl Membership {
     /// The ids of the invites that a node has joined with, of those that would replace it, and of
     /// those for its user, which it may have asked for.
     pub(crate) fn invites_of(&self, node: &NodeId, unix_s: u64) -> Vec<InviteId> {
-        let ledger = &self.members.ledger;
         let machine = self.members.machine_id(node);
-        let behind = self
-            .members
-            .chain(node)
-            .and_then(|it| self.invite_behind(it));
-        let joined_with = ledger.machine_of(node).and_then(|it| it.invite);
-        let joined_with = joined_with.or(behind.map(|invite| invite.entry));
+        let joined_with = self.joined_with(node);
         let user = self.members.ownership_of(node).map(|it| it.user);
 
         let is_related = |invite: &&Invite| {
@@ -237,6 +231,16 @@ impl Membership {
             .filter(|(.., used)| used.contains(node))
             .map(|(_, terms, _)| terms.id);
         related.map(|invite| invite.terms().id).chain(old).collect()
+    }
+
+    /// The entry of the invite that a node has joined with.
+    pub(crate) fn joined_with(&self, node: &NodeId) -> Option<EntryId> {
+        let admitted_with = self
+            .members
+            .ledger
+            .machine_of(node)
+            .and_then(|it| it.invite);
+        admitted_with.or_else(|| Some(self.invite_behind(self.members.chain(node)?)?.entry))
     }
 
     /// The invite whose id begins with `prefix`.
@@ -321,7 +325,7 @@ impl Membership {
         let count = self.count_of(invite, context.registry);
         if count > 0 {
             let note = Decision::Note(Note::Counted { invite, count });
-            self.decide(note, Cause::Duty, context)?;
+            let _only_for_the_log = self.decide(note, Cause::Duty, context);
         }
         Ok(())
     }

@@ -217,6 +217,12 @@ impl Naming {
             .collect()
     }
 
+    /// The guests of a host, also of one that is suspended.
+    pub(crate) fn guests_of(&self, host: &Claims) -> Vec<ZoneGuest> {
+        let guests = self.guests.of_host(&host.node);
+        Vec::from_iter(guests.map(|(name, guest)| guest.with_addresses(name, host)))
+    }
+
     /// The guest of a host with this key.
     pub(crate) fn guest_with(&self, host: &Claims, key: GuestKey) -> Option<ZoneGuest> {
         let mut guests = self.guests.of_host(&host.node);

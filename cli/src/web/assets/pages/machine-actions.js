@@ -103,6 +103,11 @@ function demote(machine) {
   });
 }
 
+export function revocationWarnings({ node, kept_members, warnings }) {
+  const added = `${node} has added ${kept_members.join(", ")}. They stay members: if it was stolen, check the log.`;
+  return kept_members.length > 0 ? [added, ...warnings] : warnings;
+}
+
 function revoke(machine) {
   const outlook = machine.roles.includes("public")
     ? "While the network is open, it can join again with new keys."
@@ -110,14 +115,13 @@ function revoke(machine) {
   const guests = machine.guests.length > 0 ? `, and so do its guests (${machine.guests.join(", ")})` : "";
   ask({
     title: `Revoke ${machine.label}?`,
-    text: `It loses all access to the network${guests}. ${outlook}`,
+    text: `It loses all access to the network${guests}. Its open invites are cancelled. ${outlook}`,
     verb: "Revoke",
     isDangerous: true,
     submit: async () => {
       const reply = await act("revoke", { node: machine.id ?? machine.ipv6 });
       navigate("/machines");
-      const open = reply.open_invites.map(({ id }) => `It can join again with the open invite ${id.slice(0, 8)}.`);
-      return { warnings: [...open, ...reply.warnings] };
+      return { warnings: revocationWarnings(reply) };
     },
     done: `Revoked ${machine.name}`,
   });

@@ -5,6 +5,7 @@ import { act, view } from "../server.js";
 import { abridged, count, words } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Field } from "../ui/form.js";
+import { revocationWarnings } from "./machine-actions.js";
 
 // `selected` maps IPv6 addresses to machines. `setSelected` takes a function of that map.
 export function SelectionActions({ selected, setSelected }) {
@@ -43,12 +44,11 @@ function revoke(machines, deselect) {
   const names = machines.map(({ label }) => label).join(", ");
   const change = async (machine) => {
     const reply = await act("revoke", { node: machine.id ?? machine.ipv6 });
-    const open = reply.open_invites.map(({ id }) => `The open invite ${id.slice(0, 8)} can add it again.`);
-    return { warnings: [...open, ...reply.warnings] };
+    return { warnings: revocationWarnings(reply) };
   };
   ask({
     title: `Revoke ${count(machines.length, "machine")}?`,
-    text: `These lose all access to the network, and so do their guests: ${names}.`,
+    text: `These lose all access to the network, and so do their guests: ${names}. Their open invites are cancelled.`,
     verb: "Revoke",
     isDangerous: true,
     // A guest is gone as soon as its host is.

@@ -1,0 +1,110 @@
+//! The devices that the revocation of a machine concerns beside that machine.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::{Cause, Decision, Device};
+use registry::ZoneGuest;
+use wire::NodeId;
+
+use super::{Node, Selected};
+
+/// The devices that depend on a machine, or may have come from its thief.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Dependants {
+    /// Its own guests, which go with it.
+    pub guests: Vec<ZoneGuest>,
+    /// The members that were added from it, or from one of these, ordered by name. Admins and this
+    /// machine are left out.
+    pub added_machines: Vec<Selected>,
+    /// The guests of other hosts that were added from any of these machines.
+    pub added_guests: Vec<ZoneGuest>,
+}
+
+impl Node {
+    /// The dependants of a machine.
+    #[must_use]
+    pub fn dependants_of(&self, node: &NodeId) -> Dependants {
+        let members = self.members();
+        let mut added_from = self.members_by_origin();
+        let mut origins = BTreeSet::from([members.machine_id(node)]);
+        let mut open = Vec::from_iter(origins.clone());
+        let mut added_machines = vec![];
+        while let Some(origin) = open.pop() {
+            for added in added_from.remove(&origin).unwrap_or_default() {
+                let machine = members.machine_id(&added.node);
+                if origins.insert(machine) {
+                    open.push(machine);
+                    added_machines.push(added);
+                }
+            }
+        }
+        added_machines.sort_by(|one, other| one.name.cmp(&other.name));
+
+        Dependants {
+            guests: self.guests_of(node),
+            added_guests: self.guests_added_from(node, &origins),
+            added_machines,
+        }
+    }
+
+    /// The guests that a machine hosts.
+    #[must_use]
+    pub fn guests_of(&self, node: &NodeId) -> Vec<ZoneGuest> {
+        let host = self.members().claims_of(node);
+        host.map_or_else(Vec::new, |host| self.naming.guests_of(host))
+    }
+
+    /// The members by the machines that have asked for their invite, made it, or admitted them.
+    fn members_by_origin(&self) -> BTreeMap<NodeId, Vec<Selected>> {
+        let members = self.members();
+        let mut added_from: BTreeMap<NodeId, Vec<Selected>> = BTreeMap::new();
+        for claims in members.invited().chain(members.suspended()) {
+            if claims.roles.admin || claims.node == members.own_id() {
+                continue;
+            }
+
+            let invite = self.membership.joined_with(&claims.node);
+            let invite = invite.and_then(|entry| members.ledger.decided(&entry));
+            let maker = invite.as_ref().map(|it| it.entry.signer());
+            let asker = invite.and_then(|it| asker_of(&it.statement?.cause));
+            let origins = [asker, maker, members.admitter_of(&claims.node)];
+            for origin in origins.into_iter().flatten() {
+                let added = added_from.entry(members.machine_id(&origin));
+                added.or_default().push(Selected::from(claims));
+            }
+        }
+        added_from
+    }
+
+    /// The guests that the user of a node has added from these machines, on other hosts.
+    fn guests_added_from(&self, node: &NodeId, origins: &BTreeSet<NodeId>) -> Vec<ZoneGuest> {
+        let members = self.members();
+        let is_origin = |node: NodeId| origins.contains(&members.machine_id(&node));
+        let owner = members.ownership_of(node);
+        let requests = owner
+            .iter()
+            .flat_map(|it| members.ledger.requests_of(&it.user));
+
+        let mut claimed: BTreeSet<Device> = BTreeSet::new();
+        for request in requests.filter(|it| asker_of(&it.cause).is_some_and(is_origin)) {
+            if let Decision::Own { device, .. } = request.decision {
+                claimed.insert(device);
+            }
+        }
+
+        let mut guests = self.naming().guests();
+        guests.retain(|guest| {
+            let device = members.device_of_guest(&guest.host, guest.key);
+            !is_origin(guest.host) && device.is_some_and(|it| claimed.contains(&it))
+        });
+        guests
+    }
+}
+
+/// The node from which a user has asked for a decision.
+fn asker_of(cause: &Cause) -> Option<NodeId> {
+    let Cause::User { node, .. } = cause else {
+        return None;
+    };
+    Some(*node)
+}
