@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
     An admin must approve the new keys, because a thief with the old ones could request them, \
     too: run `hopmesh invite --replace MACHINE` on an admin's machine, and paste its output when \
     asked. A machine that holds the network's root key needs no invite, and neither does an \
-    admin with --root-key FILE.")]
+    admin with --root-key FILE. The machine's guests must be set up again afterwards.")]
 pub(super) struct RotateKey {}
 
 impl RotateKey {
@@ -35,6 +35,7 @@ impl RotateKey {
         err: &mut dyn Write,
     ) -> Result<(), Failure> {
         let mut lender = Lender::reach(context)?;
+        let guests = own_guests(&lender.daemon)?;
         let mut reply = rotate(&lender.daemon, None)?;
         if reply.needs_invite {
             reply = rotate_with_approval(&mut lender, err)?;
@@ -46,14 +47,32 @@ impl RotateKey {
             "{name} has new keys (id {}). Its name and addresses are unchanged.",
             reply.id
         )];
+        if !guests.is_empty() {
+            let [remove, add] =
+                ["guest remove NAME", "guest add NAME"].map(|it| context.command_line(it));
+            lines.push(format!(
+                "Its guests have the old key, and cannot connect: {}. Set each up again, with \
+                 `{remove}` and `{add}`.",
+                guests.join(", ")
+            ));
+        }
         if reply.has_root_key {
             let warning = "It holds the network's root key, which stays the same: if that may \
                 have been copied too, create a new network.";
             lines.push(warning.to_owned());
         }
 
-        context.print(&json!({ "ok": true, "node": name, "id": reply.id }), lines)
+        let result = json!({ "ok": true, "node": name, "id": reply.id, "guests": guests });
+        context.print(&result, lines)
     }
+}
+
+/// The names of the guests that this machine hosts.
+fn own_guests(daemon: &Daemon) -> Result<Vec<String>, Failure> {
+    let reply =
+        daemon.call(async |client| client.guests().list(api::ListGuestsRequest {}).await)?;
+    let own = reply.guests.into_iter().filter(|guest| guest.is_local);
+    Ok(own.map(|guest| guest.name).collect())
 }
 
 /// Asks for an invite that replaces this machine. The printed root key is accepted too.

@@ -21,7 +21,8 @@ pub struct Identity {
     /// Seconds that are added to the time since the start; see [`Identity::start_uncounted`]. It is
     /// not saved.
     pub(crate) head_start_s: u64,
-    /// The key that guests use for this machine, if it is older than the other keys.
+    /// The key that guests use for this machine, if version 0.3 or earlier has kept it when it
+    /// replaced the other keys.
     pub(crate) kept_guest_key: Option<StaticSecret>,
 }
 

@@ -97,7 +97,7 @@ impl KeyRotation {
             return Err(CallError::new(CallErrorKind::Precondition, message));
         }
 
-        let next = node.next_identity(entropy::seed());
+        let next = Identity::generate(entropy::seed());
         let rotated = match invite {
             Some(invite) => {
                 check_network(node, &invite)?;

@@ -66,15 +66,6 @@ impl Node {
         self.membership.is_caught_up()
     }
 
-    /// New keys for this machine. Its guests continue to use the key in their configuration.
-    #[must_use]
-    pub fn next_identity(&self, seed: [u8; 32]) -> Identity {
-        Identity {
-            kept_guest_key: Some(self.identity.guest_key().into()),
-            ..Identity::generate(seed)
-        }
-    }
-
     /// This machine's membership under its new keys, signed with the root key that it holds. The
     /// node that starts with it revokes this one.
     ///

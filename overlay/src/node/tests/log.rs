@@ -208,7 +208,7 @@ fn new_keys_keep_the_history() {
     let before = log(&lab, 2);
     let invite = lab.invite(0, &replacing("b"));
     rotate(&mut lab, 1, &invite);
-    let next = lab.command(0, |node, _| node.next_identity([98; 32]));
+    let next = crate::Identity::generate([98; 32]);
     let network = lab
         .command(0, |node, now| node.successor(&next, now))
         .unwrap();

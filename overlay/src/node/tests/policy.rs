@@ -214,7 +214,7 @@ fn rules_and_history_survive_their_admin() {
 fn the_policy_survives_new_keys_of_the_founder() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
-    let next = lab.machines[0].node.next_identity([77; 32]);
+    let next = crate::Identity::generate([77; 32]);
     let network = lab
         .command(0, |node, now| node.successor(&next, now))
         .unwrap();
