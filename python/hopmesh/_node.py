@@ -39,14 +39,18 @@ async def create(
     *,
     open: bool = False,
     state_dir: str | os.PathLike[str] | None = None,
+    temporary: bool = False,
     name: str | None = None,
     settings: str = "",
 ) -> Node:
     """Creates a network, and becomes its admin. A member of that network just starts.
 
+    `state_dir` keeps the network's root key. Without it, the call raises `InvalidInputError`, unless the network is `temporary`:
+    the key is then lost when the node stops.
+
     Anyone can join an `open` network with its `Node.link`. See `join` for the other arguments.
     """
-    return Node(await run(_native.Builder(state_dir, name, settings).create(network, open)))
+    return Node(await run(_native.Builder(state_dir, name, settings).create(network, open, temporary)))
 
 
 async def start(state_dir: str | os.PathLike[str], *, settings: str = "") -> Node:

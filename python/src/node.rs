@@ -33,8 +33,11 @@ impl Builder {
         Operation::new(async { builder.join(invite).await.map(Node::new) })
     }
 
-    fn create(&self, network: String, is_open: bool) -> Operation {
-        let builder = self.0.clone();
+    fn create(&self, network: String, is_open: bool, is_temporary: bool) -> Operation {
+        let mut builder = self.0.clone();
+        if is_temporary {
+            builder = builder.temporary();
+        }
         Operation::new(async move {
             let node = if is_open {
                 builder.create_open(&network).await

@@ -21,7 +21,7 @@ async def run_python(program: str, *arguments: str) -> subprocess.CompletedProce
 
 class TwoNodes(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self) -> None:
-        self.server = await hopmesh.create("lab", name="server", settings=SETTINGS)
+        self.server = await hopmesh.create("lab", temporary=True, name="server", settings=SETTINGS)
         self.addAsyncCleanup(self.server.close)
         self.client = await hopmesh.join(await self.server.invite(tags=["web"]), name="client", settings=SETTINGS)
         self.addAsyncCleanup(self.client.close)
@@ -120,7 +120,7 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
     async def test_a_forked_child_gets_an_error(self) -> None:
         program = f"""
 import asyncio, hopmesh, os
-node = asyncio.run(hopmesh.create("lab", settings={SETTINGS!r}))
+node = asyncio.run(hopmesh.create("lab", temporary=True, settings={SETTINGS!r}))
 if os.fork() == 0:
     asyncio.run(node.identity())
 os.wait()
@@ -150,7 +150,7 @@ asyncio.run(hopmesh.start(sys.argv[1], settings={SETTINGS!r}))
         program = f"""
 import asyncio, atexit, hopmesh
 atexit.register(lambda: print(asyncio.run(node.identity()).name))
-node = asyncio.run(hopmesh.create("lab", name="job", settings={SETTINGS!r}))
+node = asyncio.run(hopmesh.create("lab", temporary=True, name="job", settings={SETTINGS!r}))
 """
         done = await run_python(program)
         self.assertEqual((done.stdout.strip(), done.stderr), (b"job", b""))
@@ -206,6 +206,8 @@ node = asyncio.run(hopmesh.create("lab", name="job", settings={SETTINGS!r}))
             await self.client.invite()
         with self.assertRaises(hopmesh.InvalidInputError):
             await hopmesh.join("hello")
+        with self.assertRaisesRegex(hopmesh.InvalidInputError, "state_dir"):
+            await hopmesh.create("lab", settings=SETTINGS)
         with tempfile.TemporaryDirectory() as empty, self.assertRaises(hopmesh.NotFoundError):
             await hopmesh.start(empty)
 

@@ -36,6 +36,7 @@ const DAEMON_TABLES: [&str; 6] = ["log", "metrics", "proxy", "service", "speedte
 #[must_use]
 pub struct Builder {
     state_dir: Option<PathBuf>,
+    is_temporary: bool,
     name: Option<String>,
     settings: String,
 }
@@ -50,6 +51,15 @@ impl Builder {
     pub fn state_dir(self, path: impl Into<PathBuf>) -> Self {
         Self {
             state_dir: Some(path.into()),
+            ..self
+        }
+    }
+
+    /// Permits [`Builder::create`] without a state directory, as for a test. The network's root key
+    /// is then only in memory, and is lost when the node stops.
+    pub fn temporary(self) -> Self {
+        Self {
+            is_temporary: true,
             ..self
         }
     }
@@ -103,15 +113,18 @@ impl Builder {
 
     /// Creates a private network with this name, and becomes its admin. A member of that network
     /// just starts.
+    ///
+    /// # Errors
+    /// [`Error::InvalidInput`] without [`Builder::state_dir`] or [`Builder::temporary`].
     pub async fn create(self, network: &str) -> Result<Node> {
-        self.launch(Launch::Up, Some(parse(network)?)).await
+        self.found(Launch::Up, network).await
     }
 
     /// Like [`Builder::create`], for a network that anyone can join with its [link](Node::link).
     /// Members can reach only published services there, and those that have joined with the link
     /// can publish only [shared](super::Service::shared) ones.
     pub async fn create_open(self, network: &str) -> Result<Node> {
-        self.launch(Launch::Open, Some(parse(network)?)).await
+        self.found(Launch::Open, network).await
     }
 
     /// Starts the member whose keys are in the state directory.
@@ -125,6 +138,15 @@ impl Builder {
             return Err(Error::NotFound(message.to_owned()));
         }
         self.launch(Launch::Up, None).await
+    }
+
+    async fn found(self, launch: Launch, network: &str) -> Result<Node> {
+        if self.state_dir.is_none() && !self.is_temporary {
+            let message = "a new network needs a place for its root key: set `state_dir`, or \
+                `temporary` if the network may end with this program";
+            return Err(Error::InvalidInput(message.to_owned()));
+        }
+        self.launch(launch, Some(parse(network)?)).await
     }
 
     async fn launch(self, launch: Launch, network: Option<Name>) -> Result<Node> {
@@ -181,6 +203,7 @@ impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")
             .field("state_dir", &self.state_dir)
+            .field("is_temporary", &self.is_temporary)
             .field("name", &self.name)
             .finish_non_exhaustive()
     }

@@ -126,6 +126,18 @@ async fn a_cancelled_join_leaves_no_member_behind() {
 }
 
 #[tokio::test]
+async fn a_network_needs_a_state_directory_unless_it_is_temporary() {
+    let private = builder("founder").create("lab").await;
+    let open = builder("founder").create_open("town").await;
+    for error in [private.unwrap_err(), open.unwrap_err()] {
+        assert!(
+            matches!(&error, Error::InvalidInput(text) if text.contains("state_dir")),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn settings_that_are_only_for_the_daemon_are_refused() {
     for settings in [
         "[[service]]\nname = 'web'\nport = 8080",
@@ -133,6 +145,7 @@ async fn settings_that_are_only_for_the_daemon_are_refused() {
     ] {
         let error = builder("founder")
             .settings(settings)
+            .temporary()
             .create("lab")
             .await
             .unwrap_err();

@@ -19,7 +19,7 @@ fn builder(name: &str) -> Builder {
 }
 
 async fn founder() -> Node {
-    builder("founder").create("lab").await.unwrap()
+    builder("founder").temporary().create("lab").await.unwrap()
 }
 
 async fn member(founder: &Node, name: &str) -> Node {

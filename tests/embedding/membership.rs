@@ -96,7 +96,11 @@ async fn a_revoked_member_loses_its_services_stops_and_does_not_start_again() {
 /// Public members store no names, so they also show that a watch finds those of other shards.
 #[tokio::test]
 async fn strangers_join_an_open_network_and_find_each_other() {
-    let admin = builder("founder").create_open("town").await.unwrap();
+    let admin = builder("founder")
+        .temporary()
+        .create_open("town")
+        .await
+        .unwrap();
     let listener = admin
         .publish(Service::new("chat").shared(), 7000)
         .await
