@@ -112,7 +112,8 @@ pub fn add_repository(booted: &Booted, machine: &Machine, release: &Path) -> Pro
     server
 }
 
-/// Compares a machine with its snapshot from before a package was installed.
+/// Compares a machine with its snapshot from before a package was installed. Only the package's user
+/// and its state may remain.
 pub fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
     for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
         let left: Vec<&str> = after
@@ -124,11 +125,9 @@ pub fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
             .filter(|line| !after.lines().any(|l| l == *line))
             .collect();
         assert!(lost.is_empty(), "`{line}` must not lose {lost:?}");
-        // The user and the group remain, so that their IDs are not reused (docs/guide/service.md).
-        assert!(
-            left.iter()
-                .all(|line| line.starts_with(&format!("{user}:x:"))),
-            "`{line}` must not keep {left:?}"
-        );
+        let is_kept = |line: &&str| {
+            line.starts_with(&format!("{user}:x:")) || line.starts_with("/var/lib/hopmesh")
+        };
+        assert!(left.iter().all(is_kept), "`{line}` must not keep {left:?}");
     }
 }

@@ -208,10 +208,6 @@ impl Build {
         } else {
             format!("Recommends: {}\n", recommends.join(", "))
         };
-        let directories: Vec<_> = programs
-            .iter()
-            .map(|program| format!("/var/lib/{program} /run/{program}"))
-            .collect();
         let has_unit =
             |program: &str| program == name || units.contains(&format!("'{program}.service'"));
         let commands: Vec<_> = programs
@@ -224,9 +220,12 @@ impl Build {
                 "@END_PROGRAMS@\n",
                 include_str!("../../packaging/deb/end_programs"),
             )
+            .replace(
+                "@KEEP_STATE@\n",
+                include_str!("../../packaging/deb/keep_state"),
+            )
             .replace("@PROGRAMS@", &programs.join(" "))
             .replace("@COMMANDS@", &commands.join(" "))
-            .replace("@DIRECTORIES@", &directories.join(" "))
             .replace("@UNITS@", &units)
             .replace("@RECOMMENDS@\n", &recommends)
             .replace("@DEPENDS@", &depends);

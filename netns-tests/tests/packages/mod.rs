@@ -1,3 +1,4 @@
 //! The Debian package of the core. The folder of each add-on tests its own package.
 
 mod machines;
+mod state;

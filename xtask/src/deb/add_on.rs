@@ -1,8 +1,8 @@
 //! The package of the node, and those of the programs that run beside it.
 //!
 //! The package `NAME` is its add-on's `packaging/deb.rs` and three files in its `systemd/`:
-//! `NAME@.service`, `sysusers.d/NAME.conf` and `callers/NAME.toml`. A purge removes
-//! `/var/lib/PROGRAM` and `/run/PROGRAM` for each program.
+//! `NAME@.service`, `sysusers.d/NAME.conf` and `callers/NAME.toml`. For each program, a purge
+//! removes `/run/PROGRAM`, and keeps and names `/var/lib/PROGRAM`.
 
 use crate::process::NODE_CRATES;
 
