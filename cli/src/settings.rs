@@ -1,8 +1,8 @@
 //! `set`, `get` and `unset`: change the configuration file, and apply the change.
 
 use std::fs::{self, Metadata};
-use std::io;
 use std::path::Path;
+use std::{env, io};
 
 use anyhow::anyhow;
 use clap::Subcommand;
@@ -129,9 +129,44 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "settings": all }), table.render(context.screen))
 }
 
-/// Edits the file, and applies the change. Also returns the problems that the node had before.
+/// Saves the settings in this process's environment, which the service does not inherit, and applies
+/// them. Returns the keys that the file did not have with these values.
+pub(super) fn save_variables(context: &Context<'_>) -> Result<Vec<&'static Key>, Failure> {
+    let given = Key::settable().filter_map(|key| Some((key, variable_of(key)?)));
+    let mut given: Vec<(&Key, String)> = given.collect();
+
+    // This also rejects a misspelt variable. An unchanged file need not be writable.
+    let configuration = ConfigFile::of(context).read();
+    let text = configuration.map_err(anyhow::Error::from)?.text;
+    given.retain(|(key, value)| key.set(&text, value).as_ref() != Ok(&text));
+
+    let keys: Vec<&Key> = given.iter().map(|(key, _)| *key).collect();
+    let edit = |text: &str| {
+        let mut changes = given.iter();
+        changes.try_fold(text.to_owned(), |text, (key, value)| key.set(&text, value))
+    };
+    if !keys.is_empty() {
+        apply(&keys, edit, context)?;
+    }
+    Ok(keys)
+}
+
+/// The value that this process's environment gives a key.
+pub(super) fn variable_of(key: &Key) -> Option<String> {
+    let value = env::var_os(key.variable()).filter(|it| !it.is_empty())?;
+    Some(value.display().to_string())
+}
+
+/// The keys as a list for people.
+pub(super) fn names(keys: &[&Key]) -> String {
+    let names: Vec<String> = keys.iter().map(ToString::to_string).collect();
+    names.join(", ")
+}
+
+/// Edits the file, and applies the change of all keys or of none. Also returns the problems that the
+/// node had before.
 pub(super) fn apply(
-    key: &Key,
+    keys: &[&Key],
     edit: impl FnOnce(&str) -> Result<String, EditError>,
     context: &Context<'_>,
 ) -> Result<(Applied, Vec<String>), Failure> {
@@ -149,20 +184,23 @@ pub(super) fn apply(
 
     let before = file.text().map_err(anyhow::Error::from)?;
     let after = edit(&before).map_err(usage)?;
-    check_users(&after, key)?;
+    keys.iter().try_for_each(|key| check_users(&after, key))?;
     let metadata = file.path.metadata().ok();
     write(&file.path, &after)?;
 
     let undo = |failure: String| -> Result<Failure, Failure> {
         restore(&file.path, &before, metadata.as_ref())?;
-        Ok(Failure::Failed(format!("{key} was not changed: {failure}")))
+        let keys = names(keys);
+        Ok(Failure::Failed(format!(
+            "{keys} was not changed: {failure}"
+        )))
     };
-    let applied = match daemon.as_ref().map(|daemon| reload(key, daemon, context)) {
+    let applied = match daemon.as_ref().map(|daemon| reload(keys, daemon, context)) {
         None => Applied::AtNextStart,
         Some(Ok(applied)) => applied,
         Some(Err(refusal)) => {
             let failure = undo(client::describe(&refusal))?;
-            let _first_failure_matters = daemon.map(|daemon| reload(key, &daemon, context));
+            let _first_failure_matters = daemon.map(|daemon| reload(keys, &daemon, context));
             return Err(failure);
         }
     };
@@ -181,7 +219,7 @@ fn change(
     edit: impl FnOnce(&str) -> Result<String, EditError>,
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
-    let (applied, earlier_problems) = apply(key, edit, context)?;
+    let (applied, earlier_problems) = apply(&[key], edit, context)?;
 
     let setting = Setting::of(key, &read(context)?);
     let value = match plain(&setting.value) {
@@ -244,19 +282,23 @@ fn check_users(text: &str, key: &Key) -> Result<(), Failure> {
 }
 
 /// Makes the node read the file. For [`Applied::ByRestart`], the caller has to restart it.
-fn reload(key: &Key, daemon: &Daemon, context: &Context<'_>) -> Result<Applied, tonic::Status> {
+fn reload(keys: &[&Key], daemon: &Daemon, context: &Context<'_>) -> Result<Applied, tonic::Status> {
     let reply = daemon.call(async |client| client.daemon().reload(api::ReloadRequest {}).await)?;
-    if reply.overridden.contains(&key.to_string()) {
+    let find_in = |names: &[String]| keys.iter().find(|key| names.contains(&key.to_string()));
+    if let Some(key) = find_in(&reply.overridden) {
         let variable = key.variable();
         return Err(tonic::Status::failed_precondition(format!(
             "the variable {variable} replaces it: change or remove that where the node is started"
         )));
     }
 
-    let is_service = has_service(context) && service::is_enabled(context.network());
-    Ok(if key.effect() == Effect::AtJoining {
+    let network = context.network();
+    let is_service =
+        has_service(context) && (service::is_enabled(network) || service::is_active(network));
+    let is_for_joining = keys.iter().all(|key| key.effect() == Effect::AtJoining);
+    Ok(if is_for_joining {
         Applied::AtJoining
-    } else if !reply.at_start.contains(&key.to_string()) {
+    } else if find_in(&reply.at_start).is_none() {
         Applied::Now
     } else if is_service {
         Applied::ByRestart

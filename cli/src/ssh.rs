@@ -9,8 +9,6 @@
 mod client;
 mod server;
 
-use std::env;
-
 use clap::Subcommand;
 use cmdline::{Context, Failure};
 
@@ -38,7 +36,7 @@ pub(super) enum Ssh {
         #[arg(value_name = "ACCOUNT@MACHINE")]
         destination: String,
     },
-    /// Print the lines for ~/.ssh/config; packages have already installed them
+    /// Print the lines for ~/.ssh/config; the service on Linux needs none
     #[command(after_help = "Example:\n  hopmesh ssh config >> ~/.ssh/config")]
     Config,
     /// For ssh: get a certificate and the host key, or fail in silence
@@ -62,11 +60,7 @@ impl Ssh {
             Self::Enable => server::enable(context),
             Self::Disable => server::disable(context),
             Self::Check { destination } => client::check(&destination, context),
-            Self::Config => {
-                let lines = platform::ssh::client_configuration(&env::current_exe()?)?;
-                let json = serde_json::json!({ "configuration": lines });
-                context.print(&json, lines.lines())
-            }
+            Self::Config => client::print_configuration(context),
             Self::Prepare { account, host } => {
                 client::prepare(&account, &host, context).map_err(|_| Failure::AlreadyReported)
             }

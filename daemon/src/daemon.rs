@@ -25,6 +25,7 @@ use crate::history::{self, History};
 use crate::launch::{FIRST_INVITE_LIFETIME, Started};
 use crate::local_proxy::LocalProxy;
 use crate::reload::Reload;
+use crate::ssh_client::SshClient;
 use crate::sso::{self, Sso};
 use crate::supervisor::Supervisor;
 use crate::telemetry::{AddOns, Telemetry};
@@ -43,6 +44,8 @@ pub(crate) struct Daemon {
     pub(crate) ssh: grpc::SshAuthority,
     pub(crate) sso: Sso,
     pub(crate) renewing: grpc::Renewing,
+    /// `None` for a node with its own state directory, which other users' ssh would not find.
+    ssh_client: Option<SshClient>,
     speedtest: speedtest::Server,
     viewers: Viewers,
     supervisor: Supervisor,
@@ -169,7 +172,9 @@ impl Daemon {
         }
 
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
+        let is_usual = add_ons.state_dir.is_none();
         let daemon = Self {
+            ssh_client: is_usual.then(|| SshClient::start(add_ons.network.clone())),
             vwires: Vwires::new(driver.vwire_devices()),
             // Every local program can reach the metrics, so they get no reserved place in the
             // queue.
@@ -228,6 +233,7 @@ impl Daemon {
             local_proxy,
             speedtest,
             sso,
+            ssh_client,
             waiting_for_end,
             ..
         } = self;
@@ -250,6 +256,9 @@ impl Daemon {
             // The socket may be in the state directory. The caller still gets its answer, because
             // its connection stays open.
             let _absent = std::fs::remove_file(socket_path);
+            if let Some(ssh_client) = ssh_client {
+                ssh_client.leave().await;
+            }
         }
 
         let worked = closed.stop_workers();
@@ -258,6 +267,12 @@ impl Daemon {
             let _gone = reply.send(Ok(()));
         }
         Ok(worked?)
+    }
+
+    fn review_ssh_client(&mut self, driver: &mut Driver) {
+        if let Some(ssh_client) = &mut self.ssh_client {
+            ssh_client.review(driver);
+        }
     }
 
     /// Adapts the wires to the node. Returns whether an end has closed, which changes the host
@@ -318,13 +333,17 @@ impl Extension for Daemon {
             .run(driver, &mut self.telemetry, &mut self.local_proxy)
             .await;
         self.viewers.configure(driver.settings());
+        self.review_ssh_client(driver);
     }
 
     fn handle_event(&mut self, event: Event, driver: &mut Driver) {
         match event {
             Event::Ready => self.supervisor.announce_ready(&driver.node),
             Event::Node(event) => self.telemetry.events.note(&event),
-            Event::Tables => self.vwires.invalidate(),
+            Event::Tables => {
+                self.vwires.invalidate();
+                self.review_ssh_client(driver);
+            }
             Event::DeviceGone(port) => self.vwires.handle_device_gone(port, &mut driver.node),
         }
     }

@@ -22,6 +22,7 @@ mod local_proxy;
 mod metrics;
 mod rego;
 mod reload;
+mod ssh_client;
 mod sso;
 mod supervisor;
 mod telemetry;

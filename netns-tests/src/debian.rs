@@ -62,7 +62,8 @@ pub fn debian() -> PathBuf {
 }
 
 /// Returns a layer for the tree with the programs of `desktop.sh`.
-pub(crate) fn desktop() -> PathBuf {
+#[must_use]
+pub fn desktop() -> PathBuf {
     layer("desktop", DESKTOP)
 }
 

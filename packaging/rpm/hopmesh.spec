@@ -33,7 +33,6 @@ cp -a '%{tree}/etc' '%{tree}/usr' '%{buildroot}'
 mv '%{buildroot}/usr/share/zsh/vendor-completions' '%{buildroot}/usr/share/zsh/site-functions'
 
 %files
-%config(noreplace) /etc/ssh/ssh_config.d/hopmesh.conf
 %config(noreplace) /etc/ufw/applications.d/hopmesh
 /usr/bin/*
 /usr/lib/firewalld/services/*
@@ -57,6 +56,5 @@ if [ "$1" = 0 ]; then set -- remove; else set -- upgrade; fi
 @PRERM@
 
 %postun
-# rpm has no purge, so the keys stay.
-set -- remove
+if [ "$1" = 0 ]; then set -- purge; else set -- upgrade; fi
 @POSTRM@

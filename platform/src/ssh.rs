@@ -7,12 +7,14 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-pub use crate::extras::ssh::{Session, Sessions, disable, enable, home, server};
+pub use crate::extras::ssh::{Session, Sessions, configure_client, disable, enable, home, server};
+use crate::host::Zone;
 
-/// The lines for ssh, as the package installs them.
-pub(crate) const CLIENT_CONFIGURATION: &str = include_str!("../systemd/ssh_config.d/hopmesh.conf");
-/// The command in those lines.
-const PACKAGED_COMMAND: &str = "/usr/bin/hopmesh";
+/// Matches every host and account without a quote or a backslash, which must not reach the shell.
+///
+/// The order matters. Ruby's Net::SSH ignores `exec`, so it would apply our options to any host. It
+/// reads a leading `!` as the negation of the whole list, and so matches none.
+const PLAIN: &str = r"!*'*,!*\*,*";
 /// The first ID that distributions give to a person (`UID_MIN` in login.defs(5)).
 const FIRST_PERSON: u32 = 1000;
 /// The IDs of `nobody`, and of systemd's dynamic users and other reserved ones below it.
@@ -62,13 +64,30 @@ fn may_have_key(file: &Path, host: &str) -> bool {
     }
 }
 
-/// The lines that make ssh call the command at `binary`.
+/// The lines that make ssh call the command at `binary` for short names, addresses, and names below
+/// `suffix`.
 ///
 /// # Errors
 /// If OpenSSH or a shell could misread the path.
-pub fn client_configuration(binary: &Path) -> Result<String> {
+pub fn client_configuration(binary: &Path, suffix: &Zone) -> Result<String> {
     let binary = binary.to_string_lossy();
-    Ok(CLIENT_CONFIGURATION.replace(PACKAGED_COMMAND, plain_word(&binary)?))
+    let binary = plain_word(&binary)?;
+
+    // Any other name with a dot. An IPv4 address ends with a digit.
+    let addresses = (0..=9).map(|digit| format!("!*.*{digit}"));
+    let addresses = addresses.collect::<Vec<_>>().join(",");
+    let foreign = format!("*.*,!*.{suffix},{addresses}");
+
+    let prepare = format!("test -x '{binary}' && '{binary}' ssh prepare -- '%r' '%h'");
+    Ok(format!(
+        r#"# SSH by identity. For a machine that has run `hopmesh ssh enable`, the command fetches a
+# certificate and the host key. Otherwise it fails, and nothing changes.
+Match host "{PLAIN}" !host "{foreign}" user "{PLAIN}" exec "{prepare}"
+    CertificateFile ~/.ssh/hopmesh/%r@%h
+    UserKnownHostsFile ~/.ssh/known_hosts ~/.ssh/known_hosts2 ~/.ssh/hopmesh/known_hosts
+Match all
+"#
+    ))
 }
 
 /// Fails unless a text is safe between quotes in the configuration of OpenSSH.

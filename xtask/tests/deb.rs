@@ -137,7 +137,6 @@ fn the_package_contains_all_required_files() {
         ("-rw-r--r--", "./usr/lib/sysusers.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/tmpfiles.d/hopmesh.conf"),
         ("-rw-r--r--", "./usr/lib/firewalld/services/hopmesh.xml"),
-        ("-rw-r--r--", "./etc/ssh/ssh_config.d/hopmesh.conf"),
         ("-rw-r--r--", "./etc/ufw/applications.d/hopmesh"),
         (
             "-rw-r--r--",
@@ -177,7 +176,7 @@ fn the_package_contains_all_required_files() {
         "{contents}"
     );
     assert!(
-        !contents.contains("/etc/hopmesh"),
+        !contents.contains("/etc/hopmesh") && !contents.contains("/etc/ssh"),
         "the package must not install configuration:\n{contents}"
     );
     let docs = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs"))

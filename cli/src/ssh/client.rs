@@ -13,9 +13,11 @@ use std::{env, fs};
 
 use anyhow::Context as _;
 use api::ConnectError;
+use cmdline::configuration::ConfigFile;
 use cmdline::{Context, Failure};
 use config::Key;
 use platform::accounts::Accounts;
+use platform::host::Zone;
 use platform::lock::EditLock;
 use platform::{clock, durable, entropy};
 use serde_json::json;
@@ -54,6 +56,16 @@ pub(super) fn check(destination: &str, context: &mut Context<'_>) -> Result<(), 
         ));
     }
     context.print_ok(&json!({}), &lines)
+}
+
+pub(super) fn print_configuration(context: &mut Context<'_>) -> Result<(), Failure> {
+    // An ordinary user may not be able to read the settings.
+    let configuration = ConfigFile::of(context).read().unwrap_or_default();
+    let suffix = Zone::new(configuration.settings.dns.suffix.trim_end_matches('.'));
+    let suffix = suffix.context("dns.suffix is not a domain")?;
+
+    let lines = platform::ssh::client_configuration(&env::current_exe()?, &suffix)?;
+    context.print(&json!({ "configuration": lines }), lines.lines())
 }
 
 /// Gets the certificate and the host key for a login.
@@ -214,8 +226,11 @@ pub(crate) fn remember_local_user(daemon: &Daemon, context: &Context<'_>) -> Res
     };
 
     let key = Key::named("ssh.accounts").expect("the key exists");
+    if settings::variable_of(key).is_some() {
+        return Ok(());
+    }
     let pair = format!("{user}={account}");
-    settings::apply(key, |text| key.set(text, &pair), context).map(drop)
+    settings::apply(&[key], |text| key.set(text, &pair), context).map(drop)
 }
 
 fn await_ledger(daemon: &Daemon) -> Result<api::StatusReply, Failure> {

@@ -11,6 +11,9 @@ use super::{block_on, failed};
 /// Gives up the membership, and removes the keys.
 pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failure> {
     block_on(offline::leave(&context.paths.state_dir, force).map_err(failed))?;
+    if context.state_dir().is_none() {
+        block_on(platform::ssh::configure_client(context.network(), None).err_into::<Failure>())?;
+    }
     context.print(
         &json!({ "ok": true }),
         ["this machine is no longer a member"],

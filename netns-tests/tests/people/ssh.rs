@@ -1,5 +1,8 @@
 //! SSH by identity, with Debian's OpenSSH and our package on booted machines.
 
+use std::path::PathBuf;
+
+use netns_tests::debian::{debian, desktop, layer};
 use netns_tests::package::build;
 use netns_tests::{Booted, DEADLINE, Done, Lab, Machine, Process, wait_until};
 
@@ -15,6 +18,18 @@ const LENIENT: &str = "ssh -o StrictHostKeyChecking=no -o UserKnownHostsFile=/de
 /// Everything that could differ in sshd.
 const SSHD: &str =
     "sshd -T; find /etc/ssh -type f ! -path '*/ssh_config.d/*' | sort | xargs md5sum";
+/// Our files that ssh reads.
+const CLIENT_FILES: &str = "find /etc/ssh/ssh_config.d -name 'hopmesh*.conf' -o -name '*.rules'";
+/// Installs a package that has an edited file for ssh, like version 0.3 with another `dns.suffix`.
+const OLD_PACKAGE: &str = r"file=/etc/ssh/ssh_config.d/hopmesh.conf; mkdir -p /old/DEBIAN
+    install -D -m 644 /dev/null /old$file; echo $file > /old/DEBIAN/conffiles
+    printf 'Package: hopmesh\nVersion: 0.1\nArchitecture: all\n' > /old/DEBIAN/control
+    dpkg-deb --build /old && dpkg --install /old.deb && echo 'Match all' >> $file";
+/// Adds Ruby's Net::SSH, which Kamal and Capistrano use.
+const LIBRARIES: &str = "export DEBIAN_FRONTEND=noninteractive
+    apt-get update
+    apt-get install --yes --no-install-recommends ruby-net-ssh ruby-ed25519 ruby-bcrypt-pbkdf
+    apt-get clean";
 
 /// The server `nas` with the account `ana`, and Ana's `laptop`. There her account is `ada`, and `eve`
 /// is somebody else's.
@@ -26,10 +41,14 @@ struct Office {
 
 impl Office {
     fn new() -> Self {
+        Self::with(Booted::desktop)
+    }
+
+    fn with(boot: impl Fn(&Machine) -> Booted) -> Self {
         let lab = Lab::new();
         let machines = ["nas", "laptop"].map(|name| lab.machine(name));
         let [nas, laptop] = machines.each_ref().map(|machine| {
-            let system = Booted::desktop(machine);
+            let system = boot(machine);
             system.put(&build("hopmesh"), "hopmesh.deb");
             system.shell("dpkg --force-unsafe-io --install /hopmesh.deb");
             system
@@ -63,6 +82,18 @@ impl Office {
         let text = parts.concat();
         let set = format!("hopmesh policy set - <<'END'\n{text}END");
         self.nas.shell(&set);
+    }
+
+    /// Waits until the laptop's ssh has our configuration, or has none.
+    fn await_configuration(&self, is_expected: bool) {
+        wait_until(
+            "ssh's configuration follows the policy",
+            3 * DEADLINE,
+            || {
+                let files = self.laptop.shell(CLIENT_FILES).lines().count();
+                (files == if is_expected { 2 } else { 0 }).then_some(())
+            },
+        );
     }
 
     fn await_login(&self, account: &str) {
@@ -264,4 +295,67 @@ fn use_other_logins(office: &Office) {
     wait_until("the other logins work", 3 * DEADLINE, || {
         (office.run("ada", &line).code == Some(0)).then_some(())
     });
+}
+
+#[test]
+fn ssh_is_configured_only_during_a_grant_and_libraries_are_not_affected() {
+    // The desktop's layer is on top, because each layer has its own list of packages and users.
+    let layers = [desktop(), layer("ssh-libraries", LIBRARIES), debian()];
+    let office = Office::with(|machine| {
+        let system = Booted::boot(machine, &layers.each_ref().map(PathBuf::as_path));
+        system.shell(OLD_PACKAGE);
+        system
+    });
+    let Office { nas, laptop, .. } = &office;
+    assert_eq!(laptop.shell(CLIENT_FILES), "");
+
+    nas.shell("hopmesh ssh enable");
+    office.set_policy(&[OPEN, OWN_ACCOUNT]);
+    office.await_login("ana");
+    assert_eq!(nas.shell(CLIENT_FILES), "", "the server has no grant");
+    check_host_keys_with_ruby(&office);
+
+    // The lines for other systems, and for nodes without the service.
+    let _ = office.run("ada", "hopmesh ssh config > .ssh/config").ok();
+    check_host_keys_with_ruby(&office);
+    office.set_policy(&[OPEN]);
+    office.await_configuration(false);
+    laptop.shell("cd /etc/ssh/ssh_config.d && touch hopmesh-home.conf");
+    office.set_policy(&[OPEN, OWN_ACCOUNT]);
+    office.await_configuration(true);
+    office.await_login("ana");
+    laptop.shell("cd /etc/ssh/ssh_config.d && test ! -s hopmesh-home.conf && rm hopmesh-home.conf");
+    laptop.shell("rm ~ada/.ssh/config && hopmesh set dns.suffix example");
+    wait_until("the new full name works", 3 * DEADLINE, || {
+        let done = office.run("ada", "ssh ana@nas.home.example true");
+        (done.code == Some(0)).then_some(())
+    });
+
+    laptop.shell("hopmesh leave");
+    assert_eq!(laptop.shell(CLIENT_FILES), "");
+    for end in ["hopmesh down && hopmesh leave", "dpkg --remove hopmesh"] {
+        let invite = nas.shell("hopmesh invite --user ana");
+        laptop.shell(&format!("hopmesh join --machine-name m$$ {invite}"));
+        office.await_configuration(true);
+        laptop.shell(end);
+        assert_eq!(laptop.shell(CLIENT_FILES), "", "after `{end}`");
+    }
+}
+
+/// Net::SSH must accept the known key of a server, and no other, under each form of its name.
+fn check_host_keys_with_ruby(office: &Office) {
+    let right = office.nas.shell("cat /etc/ssh/ssh_host_ed25519_key.pub");
+    let wrong = office.nas.shell("cat ~ada/.ssh/id_ed25519.pub");
+    for host in ["nas", "nas.home.internal", &office.address_of_nas()] {
+        let log_in = |key: &str, mode: &str| {
+            let options = format!("non_interactive: true, verify_host_key: :{mode}");
+            let program = format!("Net::SSH.start('{host}', 'ada', {options}) {{}}");
+            let pin = format!("echo {host} {} > .ssh/known_hosts", key.trim());
+            office.run("ada", &format!("{pin}; ruby -rnet/ssh -e \"{program}\""))
+        };
+        let refused = log_in(&wrong, "accept_new");
+        assert!(refused.stderr.contains("HostKeyMismatch"), "{refused:?}");
+        let _ = log_in(&right, "always").ok();
+    }
+    office.laptop.shell("rm ~ada/.ssh/known_hosts");
 }

@@ -9,6 +9,9 @@ use crate::process::{Failure, output};
 
 /// The maintainer scripts.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
+/// Version 0.3 installed this file, with which SSH libraries accept wrong host keys. dpkg renames
+/// it instead if it was edited.
+const OBSOLETE: &str = "remove-on-upgrade /etc/ssh/ssh_config.d/hopmesh.conf\n";
 /// The unit of installed sizes, in bytes.
 const SIZE_UNIT: u64 = 1024;
 /// The common prefix of the C library's symbol versions.
@@ -128,7 +131,10 @@ fn put_conffiles(build: &Build) -> Result<(), Failure> {
     let mut find = Command::new("sh");
     find.current_dir(&build.tree)
         .args(["-c", r"find etc -type f -printf '/%p\n' | LC_ALL=C sort"]);
-    let files = output(&mut find).ok_or_else(|| Failure::Failed("find failed".into()))?;
+    let mut files = output(&mut find).ok_or_else(|| Failure::Failed("find failed".into()))?;
+    if !build.package.is_add_on() {
+        files += OBSOLETE;
+    }
     stage::put(build, "DEBIAN/conffiles", files.as_bytes())
 }
 

@@ -43,10 +43,6 @@ const FILES: &[(&str, &str)] = &[
         "packaging/firewall/firewalld.xml",
         "usr/lib/firewalld/services/hopmesh.xml",
     ),
-    (
-        "systemd/ssh_config.d/hopmesh.conf",
-        "etc/ssh/ssh_config.d/hopmesh.conf",
-    ),
     ("packaging/firewall/ufw", "etc/ufw/applications.d/hopmesh"),
     (
         "config/example.toml",

@@ -1,5 +1,5 @@
-//! The privileged helper: changes the host's resolver for a node that runs as a service without
-//! root privileges.
+//! The privileged helper: changes the host's resolver and the configuration of ssh for a node that
+//! runs as a service without root privileges.
 //!
 //! ```text
 //! node, user `hopmesh` ── request ──▶ /run/hopmesh-resolver.socket ── systemd starts ──▶ `hopmeshd set-resolver`, root
@@ -26,6 +26,7 @@ use super::limits::{HELPER_INTERFACES_MAX, HELPER_MESSAGE_LENGTH_MAX, HELPER_WAI
 use super::system::System;
 use super::{Resolver, file, network_manager, resolvconf, resolved, restore};
 use crate::host::{Journal, OpenJournal, ResolverPlan};
+use crate::linux::ssh::ClientPlan;
 use crate::linux::tun;
 use crate::process::effective_uid;
 
@@ -50,6 +51,8 @@ pub(super) enum Request {
     },
     /// Move our search domains to the front of systemd-resolved's list.
     OrderSearchDomains,
+    /// Write or remove the configuration of ssh for a network.
+    ConfigureSsh(ClientPlan),
 }
 
 /// Whether the node needs the helper and `host` has one.
@@ -70,8 +73,16 @@ pub(super) async fn ask(host: &System, request: Request, state: &dyn Journal) ->
         ))
         .await;
     }
+    send(host, &request).await
+}
 
-    let request = serde_json::to_vec(&request).expect("writing to memory does not fail");
+/// Has the helper configure ssh.
+pub(in crate::linux) async fn ask_for_ssh(plan: ClientPlan) -> Result<()> {
+    send(&System::default(), &Request::ConfigureSsh(plan)).await
+}
+
+async fn send(host: &System, request: &Request) -> Result<()> {
+    let request = serde_json::to_vec(request).expect("writing to memory does not fail");
     let answer = timeout(HELPER_WAIT, exchange(&host.root.join(SOCKET), &request)).await;
     match answer.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(answer) if answer == DONE => Ok(()),
@@ -131,6 +142,7 @@ async fn carry_out(
         Request::Apply(plan) => (&plan.interface, Some(plan)),
         Request::Restore { interface } => (interface, None),
         Request::OrderSearchDomains => return resolved::put_ours_first(&host),
+        Request::ConfigureSsh(plan) => return plan.apply(),
     };
     if !tun::is_name(interface) {
         return Err(rejection(&format!(

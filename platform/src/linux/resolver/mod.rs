@@ -26,6 +26,7 @@ mod system;
 mod text;
 
 pub use detect::{Obstacle, ResolverKind};
+pub(super) use helper::ask_for_ssh;
 pub use helper::serve;
 pub(crate) use network_manager::metered_interfaces;
 pub use system::System;

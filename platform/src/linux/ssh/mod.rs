@@ -1,10 +1,13 @@
 //! [`crate::ssh`] on Linux.
 
+mod client;
 mod server;
 mod sessions;
 
 use std::path::PathBuf;
 
+pub use client::configure_client;
+pub(super) use client::{ClientPlan, client_files};
 pub use server::{disable, enable, server};
 pub use sessions::{Session, Sessions};
 

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Error, Result, anyhow, bail, ensure};
 
 use super::{Systemd, UNIT, UNIT_FOLDERS};
+use crate::linux::ssh::client_files;
 use crate::process::daemon_beside;
 use crate::{durable, ssh};
 
@@ -42,11 +43,12 @@ const HIDDEN: [&str; 3] = ["/home", "/root", "/run/user"];
 const SYSUSERS: &str = "etc/sysusers.d/hopmesh.conf";
 const TMPFILES: &str = "etc/tmpfiles.d/hopmesh.conf";
 const POLKIT: &str = "etc/polkit-1/rules.d/50-hopmesh.rules";
-const SSH: &str = "etc/ssh/ssh_config.d/hopmesh.conf";
+/// Version 0.3 installed this file, with which SSH libraries accept wrong host keys.
+const OBSOLETE: &str = "etc/ssh/ssh_config.d/hopmesh.conf";
 
 /// The files to install: the path below the root, and the content. `platform/systemd` is a link to
 /// the repository's folder, because `cargo package` takes only files inside the crate.
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 7] = [
     (
         "etc/systemd/system/hopmesh@.service",
         include_str!("../../../systemd/hopmesh@.service"),
@@ -75,7 +77,6 @@ const FILES: [(&str, &str); 8] = [
         POLKIT,
         include_str!("../../../systemd/polkit/50-hopmesh.rules"),
     ),
-    (SSH, ssh::CLIENT_CONFIGURATION),
 ];
 
 /// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier
@@ -85,15 +86,12 @@ const FILES: [(&str, &str); 8] = [
 /// A sentence with a solution. Files that we did not install are never changed.
 pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     installed_files(root)?;
+    remove_obsolete(root)?;
     for (path, packaged) in FILES {
         let comment = if path == POLKIT { "//" } else { "#" };
-        let text = if path == SSH {
-            ssh::client_configuration(binary).unwrap_or_else(|error| format!("# {error}\n"))
-        } else {
-            let daemon = quoted(&daemon_beside(binary));
-            let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
-            text.replace(PACKAGED_DAEMON, &format!("={daemon} "))
-        };
+        let daemon = quoted(&daemon_beside(binary));
+        let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
+        let text = text.replace(PACKAGED_DAEMON, &format!("={daemon} "));
         let path = root.join(path);
         durable::install(&path, &format!("{comment} {MARK}\n{text}"))
             .map_err(|error| unusable(&path, &error))?;
@@ -122,7 +120,7 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
 /// # Errors
 /// A sentence with a solution. Files that were not reached are kept.
 pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
-    let ours = installed_files(root)?;
+    let mut ours = installed_files(root)?;
     ensure!(!ours.is_empty(), "the service is not installed");
     if root == Path::new("/") {
         ssh::disable()?;
@@ -138,9 +136,13 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     for network in systemd.enabled() {
         systemd.disable(&network)?;
     }
+    if root == Path::new("/") {
+        ours.extend(client_files());
+    }
     for path in &ours {
         fs::remove_file(path).map_err(|error| unusable(path, &error))?;
     }
+    remove_obsolete(root)?;
     if systemd.has_booted() {
         systemd.run("systemctl", &["daemon-reload"])?;
     }
@@ -197,9 +199,7 @@ fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
     let mut ours = vec![];
     for path in FILES.map(|(path, _)| root.join(path)) {
         match fs::read_to_string(&path) {
-            Ok(text) if text.lines().next().is_some_and(|line| line.ends_with(MARK)) => {
-                ours.push(path)
-            }
+            Ok(text) if has_mark(&text) => ours.push(path),
             Ok(_) => {
                 bail!(
                     "{} exists, but was not created by `hopmesh install`: move it away",
@@ -211,6 +211,18 @@ fn installed_files(root: &Path) -> Result<Vec<PathBuf>> {
         }
     }
     Ok(ours)
+}
+
+fn remove_obsolete(root: &Path) -> Result<()> {
+    let path = root.join(OBSOLETE);
+    if fs::read_to_string(&path).is_ok_and(|text| has_mark(&text)) {
+        fs::remove_file(&path).map_err(|error| unusable(&path, &error))?;
+    }
+    Ok(())
+}
+
+fn has_mark(text: &str) -> bool {
+    text.lines().next().is_some_and(|line| line.ends_with(MARK))
 }
 
 /// Quotes a path for the command line in a unit (systemd.service(5)).

@@ -138,8 +138,13 @@ fn uninstalling_removes_only_the_installed_files() {
     machine.put("etc/sysusers.d/other.conf", "u other -\n");
     let before = machine.etc();
     let systemd = Systemd::at(machine.root());
+    let obsolete = machine.put(
+        "etc/ssh/ssh_config.d/hopmesh.conf",
+        "# Installed by `hopmesh service install`; `hopmesh service uninstall` removes it.\n",
+    );
     let installed = install(machine.root(), Path::new(BINARY)).unwrap();
-    assert_eq!(installed.len(), 8);
+    assert_eq!(installed.len(), 7);
+    assert!(!obsolete.exists());
     assert!(systemd.has_unit());
     let unit_text = fs::read_to_string(&installed[0]).unwrap();
     assert!(unit_text.contains("ExecStart=/usr/local/bin/hopmeshd --network %i up\n"));

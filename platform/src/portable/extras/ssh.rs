@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 
+use crate::host::Zone;
 use crate::ssh::Server;
 
 const REFUSAL: &str = "only Linux can be a server for SSH by identity: use ordinary keys here";
@@ -15,6 +16,14 @@ const REFUSAL: &str = "only Linux can be a server for SSH by identity: use ordin
 #[must_use]
 pub fn home() -> Option<PathBuf> {
     std::env::home_dir()
+}
+
+/// Changes nothing: users add the lines of `hopmesh ssh config` themselves.
+///
+/// # Errors
+/// Never.
+pub async fn configure_client(_network: &str, _suffix: Option<Zone>) -> Result<()> {
+    Ok(())
 }
 
 /// Always `None`.
