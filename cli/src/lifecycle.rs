@@ -21,7 +21,7 @@ use platform::{clock, process, service};
 use serde_json::json;
 
 use super::client::Daemon;
-use super::{doctor, hopmeshd, invite, login, shares, ssh};
+use super::{doctor, hopmeshd, invite, login, settings, shares, ssh};
 
 /// A router that maps ports answers at once. It takes some seconds to find that none does.
 const ROUTER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,10 +33,11 @@ pub(super) enum Command {
     #[command(after_help = "Example:\n  \
             hopmesh up\n  \
             hopmesh --network lab up --machine-name desk\n\n\
-            If the service is installed, it runs the node now and after each boot. Otherwise, or \
-            with --foreground, --userspace, --state-dir or --config, the node runs in the \
-            foreground until `hopmesh down`, SIGINT or SIGTERM. For a new network, the command \
-            also prints an invite for the next machine.")]
+            If the service is installed, it runs the node now and after each boot, and settings \
+            in the environment are saved for it. Otherwise, or with --foreground, --userspace, \
+            --state-dir or --config, the node runs in the foreground until `hopmesh down`, SIGINT \
+            or SIGTERM. For a new network, the command also prints an invite for the next \
+            machine.")]
     Up(UpArguments),
     Invite(invite::Invite),
     /// Join a network with an invite, and start this machine's node
@@ -139,12 +140,13 @@ fn start(
     })?;
 
     context.select_network(&network);
+    let saved = settings::save_variables(context)?;
 
     // Read the state of the service before `start` changes it.
     let change = match service::is_enabled(&network) && service::is_active(&network) {
         _ if is_new => Change::NewMember,
-        true => Change::Nothing,
-        false => Change::Started,
+        true if saved.is_empty() => Change::Nothing,
+        _ => Change::Started,
     };
     service::start(&network)?;
 
@@ -199,6 +201,10 @@ fn start(
     announce(context, status, invite, change)?;
     if context.json() {
         return Ok(());
+    }
+    if !saved.is_empty() {
+        let (keys, file) = (settings::names(&saved), context.paths.config.display());
+        context.print_line(format!("Saved {keys} from the environment in {file}."))?;
     }
     context.print_line(format!(
         "{} runs the node, now and after each boot.",

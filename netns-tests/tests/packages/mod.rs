@@ -2,3 +2,4 @@
 
 mod machines;
 mod state;
+mod variables;
