@@ -9,11 +9,13 @@ use clap::Args;
 use cmdline::configuration::ConfigError;
 use cmdline::configuration::{ConfigFile, Configuration};
 use cmdline::{Context, Failure};
+use ipnet::IpNet;
 use platform::advice::SUDO;
 use platform::file::{create_private, give_to_sudo_user};
 use serde_json::json;
 
 use super::text::clean;
+use crate::client;
 use crate::doctor::{self, Inputs, Reached};
 use crate::redact::Redactor;
 
@@ -56,7 +58,7 @@ impl BugReport {
         let mut inputs = doctor::inputs(context, settings)?;
         let findings = doctor::examine(context, &mut inputs);
         let sections = sections(&inputs, findings, &configuration);
-        let redactor = redactor(&inputs, &sections);
+        let redactor = Redactor::new(known_hosts(&inputs, context), mesh_prefixes(&inputs));
         let text = report(sections, &redactor);
 
         // Create the file last, so that an interrupted command leaves nothing behind.
@@ -102,56 +104,48 @@ fn report(sections: Vec<Section>, redactor: &Redactor) -> String {
     redactor.mask(&text)
 }
 
-fn redactor(inputs: &Inputs, sections: &[Section]) -> Redactor {
+/// The names of machines, guests and services. The redactor recognises only those with a dot or a
+/// port by itself.
+fn known_hosts(inputs: &Inputs, context: &Context<'_>) -> Vec<String> {
     let settings = inputs.settings.clone().unwrap_or_default();
+    let mut names = Vec::from_iter(platform::process::hostname());
+    names.extend(settings.node.name);
+    names.extend(settings.service.into_iter().map(|it| it.name));
+    if settings.dns.suffix != config::Settings::default().dns.suffix {
+        names.push(settings.dns.suffix);
+    }
 
-    // Host names match no pattern, so the redactor needs a list of those to mask.
-    let bootstrap = settings.dht.bootstrap.iter().flatten();
-    let hosts = settings
-        .addresses
-        .seeds
-        .iter()
-        .chain(&settings.addresses.advertise)
-        .chain(bootstrap)
-        .map(|host| host.host.clone());
-    let stun = settings
-        .stun
-        .servers
-        .iter()
-        .filter_map(|server| Some(server.rsplit_once(':')?.0.to_owned()));
+    if let Reached::Up(answers) = &inputs.reached {
+        let status = answers.status.clone();
+        names.extend(status.node.map(|it| it.name));
+        names.extend(status.peers.into_iter().map(|it| it.name));
+        names.extend(status.guests.into_iter().map(|it| it.name));
+        names.extend(status.proxied_services.into_iter().map(|it| it.name));
+        let exit = status.exit.unwrap_or_default();
+        names.extend(exit.only.into_iter().chain(exit.except));
 
-    // Addresses within the mesh stay readable.
-    let network = inputs
-        .answers()
-        .ok()
-        .and_then(|answers| answers.status.network.as_ref());
-    let mesh = network
-        .into_iter()
-        .flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
-
-    let own_url = settings
-        .stream
-        .url
-        .iter()
-        .map(|url| url.server().host.clone());
-    let proxy = settings
-        .stream
-        .proxy
-        .iter()
-        .map(|proxy| proxy.server.host.clone());
-    let urls = sections.iter().flat_map(|(_, body)| hosts_of_urls(body));
-
-    let hosts = hosts.chain(stun).chain(own_url).chain(proxy).chain(urls);
-    Redactor::new(hosts, mesh.filter_map(|prefix| prefix.parse().ok()))
+        // The log also names those that the status does not list.
+        let machines = client::call(context, async |client| {
+            let request = api::ListMachinesRequest::default();
+            client.machines().list(request).await
+        });
+        let services = client::call(context, async |client| {
+            client.services().list(api::ListServicesRequest {}).await
+        });
+        let machines = machines.unwrap_or_default().machines;
+        let services = services.unwrap_or_default().services;
+        names.extend(machines.into_iter().map(|it| it.name));
+        names.extend(services.into_iter().map(|it| it.name));
+    }
+    names
 }
 
-/// The hosts in the URLs of streams and identity providers, which paths and problems mention.
-fn hosts_of_urls(text: &str) -> impl Iterator<Item = String> {
-    let is_in_name = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-    let after = |scheme| text.split(scheme).skip(1);
-    after("wss://")
-        .chain(after("https://"))
-        .map(move |rest| rest.chars().take_while(is_in_name).collect())
+/// Addresses within the mesh stay readable.
+fn mesh_prefixes(inputs: &Inputs) -> Vec<IpNet> {
+    let answers = inputs.answers().into_iter();
+    let network = answers.flat_map(|answers| &answers.status.network);
+    let prefixes = network.flat_map(|network| [&network.ipv4_range, &network.ipv6_prefix]);
+    prefixes.filter_map(|prefix| prefix.parse().ok()).collect()
 }
 
 /// Leaves out the lines that may have the password of a proxy, including comments.
@@ -216,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_are_left_out_and_the_hosts_of_urls_are_found() {
+    fn passwords_are_left_out() {
         let text =
             "[stream]\nproxy = 'http://ann:sesame@proxy'\n#proxy = 'ann:sesame@old'\n".to_owned();
         let written = written(&Ok(Configuration {
@@ -227,21 +221,11 @@ mod tests {
             written.starts_with("[stream]\n# left out") && !written.contains("sesame"),
             "{written}"
         );
-        assert!(
-            hosts_of_urls("wss://a.example/x, wss://b-1.example:8443 and https://id.example").eq([
-                "a.example",
-                "b-1.example",
-                "id.example"
-            ])
-        );
     }
 
     #[test]
     fn the_report_has_sections_and_is_masked_as_a_whole() {
-        let redactor = Redactor::new(
-            ["seed.example.org".to_owned()],
-            ["10.77.0.0/16".parse().unwrap()],
-        );
+        let redactor = Redactor::new([], ["10.77.0.0/16".parse().unwrap()]);
         let sections = vec![
             (
                 "status",

@@ -2,12 +2,13 @@
 //!
 //! This module does no I/O. The same value gets the same mask throughout a text, so that readers
 //! can still correlate it. Private, loopback and mesh addresses are kept. **Invariant:** everything
-//! that looks like a secret is masked; masking too much does no harm.
+//! that looks like a secret or a domain is masked; masking too much does no harm.
 
+mod names;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -26,9 +27,8 @@ const MAC_LENGTH: usize = 17;
 /// masked.
 #[derive(Debug, Clone)]
 pub(crate) struct Redactor {
-    /// Host names in lower case. Longer names come first, so that `example` does not match the
-    /// start of `example.org`.
-    hosts: Vec<String>,
+    /// Host names without a dot, in lower case. Nothing else distinguishes them from words.
+    hosts: BTreeSet<String>,
     mesh: Vec<IpNet>,
 }
 
@@ -50,15 +50,11 @@ impl Redactor {
         hosts: impl IntoIterator<Item = String>,
         mesh: impl IntoIterator<Item = IpNet>,
     ) -> Self {
-        let is_name = |host: &String| !host.is_empty() && host.parse::<IpAddr>().is_err();
-        let hosts = hosts
-            .into_iter()
-            .map(|host| host.trim_end_matches('.').to_ascii_lowercase());
-        let mut hosts: Vec<String> = hosts.filter(is_name).collect();
-        hosts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
-        hosts.dedup();
+        let hosts = hosts.into_iter();
         Self {
-            hosts,
+            hosts: hosts
+                .map(|it| it.trim_end_matches('.').to_lowercase())
+                .collect(),
             mesh: mesh.into_iter().collect(),
         }
     }
@@ -66,11 +62,14 @@ impl Redactor {
     /// Returns `text` with all sensitive data masked.
     #[must_use]
     pub(crate) fn mask(&self, text: &str) -> String {
+        let mut hosts = self.hosts.clone();
+        hosts.extend(names::labels(text).map(str::to_lowercase));
+
         let mut masks = Masks::default();
         let mut masked = String::with_capacity(text.len());
         let mut at = 0;
         while let Some(character) = text[at..].chars().next() {
-            let Some((piece, length)) = find(text, at, &self.hosts) else {
+            let Some((piece, length)) = find(text, at, &hosts) else {
                 masked.push(character);
                 at += character.len_utf8();
                 continue;
@@ -138,31 +137,25 @@ enum Piece {
 }
 
 /// The sensitive piece that starts at `at`, and its length.
-fn find(text: &str, at: usize, hosts: &[String]) -> Option<(Piece, usize)> {
+fn find(text: &str, at: usize, hosts: &BTreeSet<String>) -> Option<(Piece, usize)> {
     let rest = &text[at..];
     let before = text[..at].bytes().next_back();
-    let begins_word = !before.is_some_and(|byte| byte.is_ascii_alphanumeric());
-    if begins_word && let Some(length) = host(rest, hosts) {
-        return Some((Piece::Host, length));
-    }
+    let begins_word = !text[..at].ends_with(char::is_alphanumeric) || text[..at].ends_with("\\n");
     if begins_word && let Some(length) = mac(rest) {
         return Some((Piece::Mac, length));
     }
     if let Some((address, length)) = ipv6(rest, before).or_else(|| ipv4(rest, before)) {
         return Some((Piece::Address(address), length));
     }
-    // Any character may precede a key, even the letter of an escape sequence in JSON.
-    Some((Piece::Secret, secret(rest, before)?))
-}
-
-fn host(rest: &str, hosts: &[String]) -> Option<usize> {
-    let fits = |host: &&String| {
-        let head = rest.as_bytes().get(..host.len());
-        let behind = rest.as_bytes().get(host.len());
-        head.is_some_and(|head| head.eq_ignore_ascii_case(host.as_bytes()))
-            && !behind.is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'-')
-    };
-    hosts.iter().find(fits).map(String::len)
+    // Any character may precede a key, even the letter of an escape sequence in JSON. A key may
+    // also begin like a host name.
+    if let Some(length) = secret(rest, before) {
+        return Some((Piece::Secret, length));
+    }
+    if !begins_word {
+        return None;
+    }
+    Some((Piece::Host, names::host(&text[..at], rest, hosts)?))
 }
 
 /// Matches six pairs of hexadecimal digits, separated by colons or hyphens.

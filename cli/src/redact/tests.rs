@@ -11,14 +11,7 @@ fn bytes<const N: usize>(numbers: &mut SplitMix64) -> [u8; N] {
 
 fn redactor() -> Redactor {
     let mesh = ["10.77.0.0/16", "fd12:3456:789a::/48"].map(|prefix| prefix.parse().unwrap());
-    Redactor::new(
-        [
-            "Seed.example.org.".to_owned(),
-            "example.org".to_owned(),
-            "192.0.2.7".to_owned(),
-        ],
-        mesh,
-    )
+    Redactor::new(["Annas-PC", "q"].map(str::to_owned), mesh)
 }
 
 /// Contexts in which a value may occur; `@` marks its place.
@@ -148,7 +141,39 @@ fn all_spellings_of_a_value_get_the_same_mask() {
     let text = "seed.example.org:1 SEED.example.ORG www.example.org notexample.org 192.0.2.7";
     assert_eq!(
         redactor().mask(text),
-        "host-1:1 host-1 www.host-2 notexample.org public-v4-1"
+        "host-1:1 host-1 host-2 host-3 public-v4-1"
+    );
+}
+
+#[test]
+fn host_names_are_masked_in_every_context() {
+    let places = [
+        "/etc/letsencrypt/live/@/fullchain.pem",
+        "/etc/ssl/@.pem",
+        "https://@/path",
+        "*.@",
+    ];
+    for name in [
+        "smith-family.example",
+        "WWW.Smith.CO.UK",
+        "_sip._tcp.smith.rs",
+        "163.com",
+        "müller.example",
+        "xn--mller-kva.xn--p1ai",
+        "printer.lan2",
+        "annas-pc",
+    ] {
+        for around in AROUND.iter().chain(&places) {
+            let masked = redactor().mask(&around.replace('@', name));
+            let mut labels = name.split(['.', '-']).filter(|label| label.len() > 2);
+            assert!(!labels.any(|it| masked.contains(it)), "{masked}");
+        }
+    }
+
+    let text = "seeds = ['vault:41820'] url = 'wss://gate'; vault and gate are unreachable";
+    assert_eq!(
+        redactor().mask(text),
+        "seeds = ['host-1:41820'] url = 'wss://host-2'; host-1 and host-2 are unreachable"
     );
 }
 
@@ -159,7 +184,9 @@ fn other_text_is_not_redacted() {
         "/usr/lib/systemd/system/hopmesh@.service and /var/lib/hopmesh/home/identity.state",
         "CAP_NET_ADMIN CAP_NET_BIND_SERVICE 6.12.48+deb13-cloud-amd64",
         "2026-11-29T07:20:12.123456Z uptime 7500 s, 12.4 ms, version 0.1.0",
-        "names under home.internal are resolved by systemd-resolved, ünï 東京",
+        "names are resolved by systemd-resolved, ünï 東京",
+        "set dht.enabled in /etc/hopmesh/home.toml, and net.ipv4.conf.all.rp_filter in sysctl.d",
+        "panicked at overlay/src/node.rs:12:5 on 6.8.5-301.fc40.x86_64, e.g. eth0.100",
         "",
     ] {
         assert_eq!(redactor().mask(text), text);

@@ -153,10 +153,10 @@ fn troubleshooting(world: &World, reader: &mut Reader<'_>) {
     let report = world
         .system("laptop")
         .shell("cat /home/ada/hopmesh-home-report.txt");
-    assert!(
-        report.contains("laptop") && !report.contains(&world.home.wan4().to_string()),
-        "{report}"
-    );
+    let address = world.home.wan4().to_string();
+    for private in ["laptop", "photos", "example.org", &address] {
+        assert!(!report.contains(private), "{private} in {report}");
+    }
 }
 
 fn locked_down_network(world: &World, reader: &mut Reader<'_>) {

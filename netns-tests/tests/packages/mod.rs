@@ -1,5 +1,6 @@
 //! The Debian package of the core. The folder of each add-on tests its own package.
 
+mod bug_report;
 mod machines;
 mod state;
 mod variables;
