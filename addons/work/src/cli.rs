@@ -14,6 +14,7 @@ use sdk::{Options, control, print_line};
 
 use crate::commands::{Report, Request, Task};
 use crate::project::Volumes;
+use crate::replacement::name_for;
 use crate::{PROGRAM, agent};
 use definition::Definition;
 use project::Selection;
@@ -141,7 +142,7 @@ impl WorkCommand {
                 } else {
                     Volumes::Keep
                 };
-                ask(project.down(volumes)?).await
+                follow(Task::Down(project.locate()?, volumes)).await
             }
             Command::List => ask(Request::List(options.screen())).await,
             Command::Scale { name, replicas } => ask(Request::Scale(name, replicas)).await,
@@ -177,16 +178,4 @@ impl WorkCommand {
 
 async fn call(options: &Options, request: Request) -> Result<Report> {
     Ok(control::call(options, PROGRAM, &request).await?.0)
-}
-
-fn name_for(topic: &str) -> String {
-    let text = format!("on/{topic}")
-        .to_lowercase()
-        .replace('+', "any")
-        .replace('#', "all");
-    let parts = text.split(|character: char| !character.is_ascii_alphanumeric());
-    parts
-        .filter(|part| !part.is_empty())
-        .collect::<Vec<_>>()
-        .join("-")
 }

@@ -9,7 +9,6 @@ use sdk::Screen;
 use sdk::control::{Caller, error_text};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use work_compose::Project;
 use work_consensus::owner;
 use work_model::{
     Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase,
@@ -25,8 +24,9 @@ use crate::backups::{self, Coverage};
 use crate::calls::{self, Call};
 use crate::objects::{Change, workload_key};
 use crate::operation::{self, while_attended};
+use crate::project::Target;
 use crate::terms::Terms;
-use crate::{project, pull, volumes};
+use crate::{project, pull, replacement, volumes};
 
 /// The annotation of `kubectl rollout restart`.
 pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -35,8 +35,7 @@ pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 pub(crate) enum Request {
     Run(String, Box<Workload>),
     /// Creates the claims that need a first content. Returns each seed with its machine.
-    Prepare(Project),
-    Down(String, project::Volumes),
+    Prepare(Target),
     List(Screen),
     Scale(String, u32),
     Stop(String),
@@ -63,8 +62,9 @@ pub(crate) enum Request {
 /// A command that may take long.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Task {
-    Up(Project),
-    Pull(Project),
+    Up(Target),
+    Pull(Target),
+    Down(Target, project::Volumes),
     Restart(String),
     Drain {
         node: String,
@@ -96,8 +96,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
     }
     let report = match request {
         Request::Run(name, workload) => run(agent, &name, workload).await,
-        Request::Prepare(objects) => project::prepare(agent, objects).await,
-        Request::Down(name, volumes) => project::down(agent, &name, volumes).await,
+        Request::Prepare(target) => project::prepare(agent, target).await,
         Request::List(screen) => Ok(list(agent, screen)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
         Request::Stop(name) => stop(agent, &name).await,
@@ -139,8 +138,9 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
 async fn perform(agent: &Agent, task: Task, client: &mut Channel) -> Result<Report> {
     let Channel { input, output } = client;
     match task {
-        Task::Up(objects) => project::up(agent, objects, output).await,
-        Task::Pull(objects) => pull::pull(agent, &objects, output).await,
+        Task::Up(target) => project::up(agent, target, output).await,
+        Task::Pull(target) => pull::pull(agent, &target, output).await,
+        Task::Down(target, volumes) => project::down(agent, &target, volumes, output).await,
         Task::Restart(name) => restart(agent, &name, output).await,
         Task::Import(import) => volumes::commands::import(agent, import, client).await,
         Task::Drain {
@@ -168,12 +168,14 @@ async fn perform(agent: &Agent, task: Task, client: &mut Channel) -> Result<Repo
 }
 
 async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<Report> {
+    replacement::check(agent, name, &workload).await?;
     // This label lets a service select the workload, as after `kubectl create deployment`.
     workload.template.labels.insert("app".into(), name.into());
     let manifest = Manifest {
         content: Content::Workload(workload),
         kubernetes: None,
         reach: None,
+        origin: None,
     };
     let has_offers = agent
         .state
@@ -306,6 +308,7 @@ async fn set_drained(agent: &Agent, node: &str, is_drained: bool, text: String) 
             content,
             kubernetes,
             reach: None,
+            origin: None,
         }),
         Change::Edit,
         text,

@@ -47,7 +47,8 @@ fn obstacles(view: &View, name: &str, spec: &Spec, ordinal: u32) -> Option<Vec<S
         candidates.extend(view.machines.keys());
     }
     let reason = |node: &NodeId| {
-        let obstacle = obstacle_to_change(view, name, spec, node)?;
+        let absent_data = || Some(spec.home_elsewhere(ordinal, node)?.obstacle(view));
+        let obstacle = obstacle_to_change(view, name, spec, node).or_else(absent_data)?;
         Some(format!("{} {obstacle}", view.machines[node].name))
     };
     candidates.into_iter().map(reason).collect()

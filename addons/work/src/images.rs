@@ -94,13 +94,18 @@ impl Digests {
             let Some((image, digest)) = tagged.zip(self.text(index)) else {
                 continue;
             };
-            let repository = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-            *image = format!(
-                "{}@{digest}",
-                repository.map_or(image.as_str(), |(repository, _)| repository)
-            );
+            *image = format!("{}@{digest}", repository(image));
         }
     }
+}
+
+/// The name of an image without its tag and digest.
+pub(crate) fn repository(image: &str) -> &str {
+    let tagged = image.split_once('@').map_or(image, |(tagged, _)| tagged);
+    let parts = tagged
+        .rsplit_once(':')
+        .filter(|(_, tag)| !tag.contains('/'));
+    parts.map_or(tagged, |(repository, _)| repository)
 }
 
 /// The images that a slot should have with the current revision. Each run of a schedule resolves

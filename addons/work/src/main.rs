@@ -43,6 +43,7 @@ mod pull;
 mod reach;
 mod reconcile;
 mod records;
+mod replacement;
 mod report;
 mod schedule;
 mod services;

@@ -3,6 +3,7 @@
 
 mod steps;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,6 +30,8 @@ pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) context: Context,
     pub(crate) exposure: watch::Sender<Exposure>,
+    /// [`Context::has_image_volumes`], once its images have been pulled.
+    has_image_volumes: Cell<bool>,
     progress: watch::Sender<(Report, Digests)>,
     order: watch::Sender<Order>,
 }
@@ -67,6 +70,9 @@ pub(crate) struct Context {
     /// creation.
     #[serde(default)]
     digests: Digests,
+    /// Whether its images have given it persistent volumes. This too is known only after the pull.
+    #[serde(default)]
+    has_image_volumes: bool,
     head: Head,
     is_exclusive: bool,
     /// The topic filter and the command.
@@ -129,6 +135,7 @@ pub(crate) fn start(agent: &Rc<Agent>, slot: &Slot, program: Rc<Program>, starte
         claims: template.claims().map(Into::into).collect(),
         failures_max: workload.job().map_or(0, |job| job.failures_max),
         digests: Digests::default(),
+        has_image_volumes: false,
         head: program.head.clone(),
         is_exclusive: workload.is_exclusive,
         messages: template
@@ -188,6 +195,11 @@ impl Pod {
         if update(&self.order, order.max(earlier)) && earlier == Order::Run {
             tracing::info!("stopping {}", self.name);
         }
+    }
+
+    /// Whether it mounts a volume that follows the ordinal of its slot.
+    pub(crate) fn has_slot_volume(&self, program: &Program) -> bool {
+        (program.is_pinned() || self.has_image_volumes.get()) && program.has_lasting_ordinals()
     }
 
     pub(crate) fn claim(&self, mirror: &Mirror) -> Claim {
@@ -272,6 +284,7 @@ impl Driver {
         let digests = context.digests.clone();
         let pod = Rc::new(Pod {
             name: name(&context.slot.workload, context.slot.ordinal),
+            has_image_volumes: context.has_image_volumes.into(),
             context,
             exposure: watch::Sender::default(),
             progress: watch::Sender::default(),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use work_consensus::owner;
 use work_model::{Amount, Condition, Container, Mode, Role, Strategy, Workload};
-use work_placement::{Head, Resources, Rollout, SlotState, Spec};
+use work_placement::{Head, Home, Resources, Rollout, SlotState, Spec};
 
 use crate::limits::{MEMORY_DEFAULT, MILLICPUS_DEFAULT, SURGE_DEFAULT};
 
@@ -17,7 +17,10 @@ pub(crate) struct Program {
     pub(crate) head: Head,
     pub(crate) workload: Workload,
     pub(crate) revision: u64,
-    version: u32,
+    /// Whether the paths that its images declare as volumes are persistent: see
+    /// [`crate::volumes::images`].
+    pub(crate) keeps_image_volumes: bool,
+    pub(crate) version: u32,
 }
 
 impl Program {
@@ -27,6 +30,7 @@ impl Program {
             head: head.clone(),
             workload: workload.clone(),
             revision,
+            keeps_image_volumes: false,
             version: workload.version(),
         }
     }
@@ -41,10 +45,19 @@ impl Program {
         volumes.any(|volume| volume.is_persistent && volume.claim.is_none())
     }
 
-    /// Whether its slots have volumes that follow their ordinals. The replicas of a daemon and the
-    /// runs of a schedule have no lasting ordinals.
+    /// Whether its manifest gives its slots volumes that follow their ordinals.
     pub(crate) fn has_slot_volumes(&self) -> bool {
-        self.is_pinned() && matches!(self.workload.mode, Mode::Replicated | Mode::Job(_))
+        self.is_pinned() && self.has_lasting_ordinals()
+    }
+
+    /// Whether its manifest or its images can do so.
+    pub(crate) fn may_have_slot_volumes(&self) -> bool {
+        (self.is_pinned() || self.keeps_image_volumes) && self.has_lasting_ordinals()
+    }
+
+    /// The replicas of a daemon and the runs of a schedule have no lasting ordinals.
+    pub(crate) fn has_lasting_ordinals(&self) -> bool {
+        matches!(self.workload.mode, Mode::Replicated | Mode::Job(_))
     }
 
     pub(crate) fn needs_images(&self) -> bool {
@@ -55,9 +68,15 @@ impl Program {
             .any(|one| one.image.is_some())
     }
 
-    /// The parts that depend only on the manifest and on the number of machines.
-    pub(crate) fn spec(&self, name: &str, machines: u32) -> Spec {
+    /// The parts that depend only on the manifest, the number of machines, and its homes.
+    pub(crate) fn spec(&self, name: &str, machines: u32, homes: Vec<Home>) -> Spec {
         let workload = &self.workload;
+        let is_pinned = self.is_pinned() || homes.iter().any(|home| home.ordinal.is_some());
+        let replicas = if workload.mode == Mode::Daemon {
+            machines
+        } else {
+            workload.replicas
+        };
         let state = |condition| match condition {
             Condition::Started => SlotState::Starting,
             Condition::Ready => SlotState::Ready,
@@ -75,18 +94,15 @@ impl Program {
             selector: workload.selector.clone(),
             needs_images: self.needs_images(),
             grace_s: workload.grace_s,
-            is_pinned: self.is_pinned(),
+            is_pinned,
+            homes,
             is_exclusive: workload.is_exclusive,
             founders: if owner(name) == name {
                 vec![]
             } else {
                 self.head.founders.clone()
             },
-            rollout: self.rollout(if workload.mode == Mode::Daemon {
-                machines
-            } else {
-                workload.replicas
-            }),
+            rollout: self.rollout(replicas, is_pinned),
             min_ready_ms: u64::from(workload.min_ready_s) * 1000,
             starts_in_order: workload.starts_in_order,
             is_one_per_machine: workload.is_one_per_machine,
@@ -102,11 +118,11 @@ impl Program {
         }
     }
 
-    fn rollout(&self, replicas: u32) -> Rollout {
+    fn rollout(&self, replicas: u32, is_pinned: bool) -> Rollout {
         let workload = &self.workload;
         let may_surge = workload.mode == Mode::Replicated
             && !workload.is_exclusive
-            && !self.is_pinned()
+            && !is_pinned
             && workload.template.claims().next().is_none();
         let hundredths = |amount| match amount {
             Amount::Count(count) => count.saturating_mul(100),
@@ -173,7 +189,7 @@ mod tests {
             strategy,
             ..Workload::default()
         };
-        Program::new(&Head::default(), &workload).spec("web", 1)
+        Program::new(&Head::default(), &workload).spec("web", 1, vec![])
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! `hopmesh work up` and `down`: the objects of a Compose project, changed together.
 
+pub(crate) mod origin;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use work_compose::{Project, owns};
-use work_model::{Cluster, Content, Key, Kind, Manifest, NodeId, Phase, Workload};
+use work_model::{Cluster, Content, Key, Kind, Manifest, NodeId, Origin, Phase, Workload};
 use work_runtime::channel::Output;
 
 use crate::agent::Agent;
@@ -15,34 +18,49 @@ use crate::objects::Change;
 use crate::operation::FIRST_VERSION;
 use crate::pull;
 use crate::volumes::groups::takers;
+use crate::volumes::listing;
+
+/// The project that a command means, and the place of its files.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Target {
+    /// For `down`, it may have only a name.
+    pub(crate) project: Project,
+    /// [`work_model::Location::path`]. It is absent if `down` has got a name instead of files.
+    pub(crate) path: Option<String>,
+    /// Whether the user wants the project even if it comes from elsewhere.
+    pub(crate) takes_over: bool,
+}
 
 /// What `down` does with the volumes.
-#[derive(Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Volumes {
     Keep,
     Delete,
 }
 
 /// Creates the claims of a project, and chooses a machine for each seed whose volume has no data.
-pub(crate) async fn prepare(agent: &Agent, mut project: Project) -> Result<Report> {
-    drop_impossible_companions(agent, &mut project);
-    require_permitted(agent, &project, &[]).await?;
+pub(crate) async fn prepare(agent: &Agent, mut target: Target) -> Result<Report> {
+    origin::require(agent, &target).await?;
+    drop_impossible_companions(agent, &mut target.project);
+    let project = &target.project;
+    require_permitted(agent, project, &[]).await?;
 
-    let mut holders = holders(agent, &project);
+    let mut holders = holders(agent, project);
     let mut seeds = project.seeds.clone();
     seeds.retain(|seed| !holders.contains_key(seed.claim.name.as_str()));
     let mut placed = vec![];
     for seed in &seeds {
         let claim = seed.claim.name.as_str();
-        let node = machine_for(agent, &project, claim, &holders)
+        let node = machine_for(agent, project, claim, &holders)
             .with_context(|| format!("no machine can take a copy of {}", seed.path.display()))?;
         placed.push((seed, agent.network.borrow().name_of(&node)));
         holders.insert(claim, node);
     }
 
+    let origin = origin::record(agent, &target).await?;
     let is_new_claim = |key: &Key| key.kind == Kind::Claim && agent.manifest(key).is_none();
     let claims = project.objects.iter().filter(|(key, _)| is_new_claim(key));
-    submit(agent, claims.map(|(key, content)| (key, Some(content)))).await?;
+    put(agent, claims, &origin).await?;
     Ok(Report {
         text: String::new(),
         json: json!(placed),
@@ -83,7 +101,10 @@ fn machine_for(
         claims.extend(user.claims());
         users.insert(name, agent.preview(name, user));
     }
-    if let Some(holder) = claims.iter().find_map(|claim| holders.get(claim)) {
+    let homes = users.values().flat_map(|spec| &spec.homes);
+    let of_replicas = homes.flat_map(|home| home.holders.keys());
+    let of_claims = claims.iter().filter_map(|claim| holders.get(claim));
+    if let Some(holder) = of_claims.chain(of_replicas).next() {
         return Ok(holder.clone());
     }
     let users = Vec::from_iter(users.iter().map(|(name, spec)| (*name, spec)));
@@ -91,9 +112,12 @@ fn machine_for(
 }
 
 /// A project from version 0.2 may have its volumes on several machines, and the agents of that
-/// version cannot keep volumes together.
+/// version cannot keep volumes together. A service that gets its first claim may have the volumes
+/// of its image elsewhere.
 fn drop_impossible_companions(agent: &Agent, project: &mut Project) {
-    let machines = BTreeSet::from_iter(holders(agent, project).into_values());
+    let with_claims = workloads(project).filter(|(_, it)| it.claims().next().is_some());
+    let homes = with_claims.flat_map(|(name, it)| agent.preview(name, it).homes);
+    let machines = BTreeSet::from_iter(homes.filter_map(|it| it.holders.into_keys().next()));
     let network = agent.network.borrow();
     let mut offers = network.view.machines.values().flat_map(|it| &it.offer);
     let reason = if machines.len() > 1 {
@@ -115,14 +139,17 @@ fn drop_impossible_companions(agent: &Agent, project: &mut Project) {
 }
 
 /// Changes nothing unless this machine may make all changes.
-pub(crate) async fn up(agent: &Agent, mut project: Project, client: &Output) -> Result<Report> {
-    drop_impossible_companions(agent, &mut project);
-    for (key, content) in &mut project.objects {
+pub(crate) async fn up(agent: &Agent, mut target: Target, client: &Output) -> Result<Report> {
+    origin::require(agent, &target).await?;
+    let Project { objects, notes, .. } = &mut target.project;
+    for (key, content) in objects {
         if let Content::Workload(workload) = content {
-            pull::carry_over(agent, &key.name, workload, &mut project.notes, client).await;
+            pull::carry_over(agent, &key.name, workload, notes, client).await;
         }
     }
+    drop_impossible_companions(agent, &mut target.project);
 
+    let project = &target.project;
     let name = &project.name;
     let is_dropped = |key: &Key| {
         agent
@@ -130,42 +157,28 @@ pub(crate) async fn up(agent: &Agent, mut project: Project, client: &Output) -> 
             .is_some_and(|old| project.has_dropped(key, &old.content))
     };
     // As in Compose, other services stay. They may come from another file, or have another profile.
-    let unlisted = owned(agent, name, Volumes::Keep)
+    let unlisted = owned(agent, name, Volumes::Delete)
         .into_iter()
         .filter(|key| !project.has(key));
     let (gone, orphans): (Vec<_>, Vec<_>) = unlisted.partition(is_dropped);
-    require_permitted(agent, &project, &gone).await?;
+    require_permitted(agent, project, &gone).await?;
+
+    let origin = origin::record(agent, &target).await?;
     let repeated = project
         .objects
         .iter()
         .filter(|(key, content)| must_start_over(agent, key, content));
-    submit(
-        agent,
-        gone.iter()
-            .chain(repeated.map(|(key, _)| key))
-            .map(|key| (key, None)),
-    )
-    .await?;
+    delete(agent, gone.iter().chain(repeated.map(|(key, _)| key))).await?;
     // A replica must find its volumes and the names of the others.
-    let (workloads, others): (Vec<_>, Vec<_>) = project
+    let (workloads, mut others): (Vec<_>, Vec<_>) = project
         .objects
         .iter()
         .partition(|(key, _)| key.kind == Kind::Workload);
-    let is_missing = |key: &Key| key.kind != Kind::Claim || agent.manifest(key).is_none();
-    submit(
-        agent,
-        others
-            .iter()
-            .filter(|(key, _)| is_missing(key))
-            .map(|(key, content)| (key, Some(content))),
-    )
-    .await?;
-    let warning = submit(
-        agent,
-        workloads.iter().map(|(key, content)| (key, Some(content))),
-    )
-    .await?;
-    let report = report(agent, &project, &workload_names(&orphans));
+    others.retain(|(key, _)| key.kind != Kind::Claim || agent.manifest(key).is_none());
+    put(agent, others, &origin).await?;
+    let warning = put(agent, workloads, &origin).await?;
+
+    let report = report(agent, project, &workload_names(&orphans));
     Ok(Report {
         text: report.text + warning,
         ..report
@@ -215,27 +228,50 @@ fn missing_offer(agent: &Agent, project: &Project) -> Option<String> {
         .then(|| format!("It waits until a machine runs `sudo hopmesh work offer {options}`.\n"))
 }
 
-pub(crate) async fn down(agent: &Agent, name: &str, volumes: Volumes) -> Result<Report> {
-    let keys = owned(agent, name, volumes);
-    let claims = owned(agent, name, Volumes::Delete)
-        .iter()
-        .filter(|key| key.kind == Kind::Claim)
-        .count();
+pub(crate) async fn down(
+    agent: &Agent,
+    target: &Target,
+    volumes: Volumes,
+    client: &Output,
+) -> Result<Report> {
+    let name = &target.project.name;
     ensure!(
-        !keys.is_empty() || claims > 0,
+        !owned(agent, name, Volumes::Delete).is_empty(),
         "there is no project {name}: `hopmesh work list` shows all workloads"
     );
-    for key in &keys {
+    origin::require(agent, target).await?;
+    for key in &owned(agent, name, volumes) {
         agent.check(key, None).await?;
     }
-    let warning = submit(agent, keys.iter().map(|key| (key, None))).await?;
+
+    let origin = origin::record(agent, target).await?;
+    let services = origin::service_names(agent, name);
+    let keys = owned(agent, name, Volumes::Keep);
+    let mut warning = delete(agent, &keys).await?;
+
+    // The volumes of replicas are no objects. An empty config map with the name of their service
+    // keeps them in the project.
+    let with_volumes = listing::with_own_volumes(agent, &services).await;
+    let placeholder = |name| {
+        let kind = Kind::ConfigMap;
+        (Key { kind, name }, Content::Data(BTreeMap::new()))
+    };
+    let mut placeholders = Vec::from_iter(with_volumes.into_iter().map(placeholder));
+    placeholders.retain(|(key, _)| !agent.store.borrow().exists(key));
+    put(agent, &placeholders, &origin).await?;
+
+    let storage = owned(agent, name, Volumes::Delete);
     let text = match volumes {
-        _ if claims == 0 => format!("Deleted {name}; its replicas are stopping.\n"),
+        _ if storage.is_empty() => format!("Deleted {name}; its replicas are stopping.\n"),
         Volumes::Keep => format!(
             "Deleted {name}; its replicas are stopping. Its volumes remain until you add \
              --volumes.\n"
         ),
-        Volumes::Delete => format!("Deleted {name} and its volumes.\n"),
+        Volumes::Delete => {
+            listing::delete_own_volumes(agent, &services, client).await?;
+            warning = delete(agent, &storage).await?;
+            format!("Deleted {name} and its volumes.\n")
+        }
     };
     Ok(Report {
         text: text + warning,
@@ -250,8 +286,9 @@ fn owned(agent: &Agent, project: &str, volumes: Volumes) -> Vec<Key> {
         .versions
         .iter()
         .filter(|(key, version)| owns(project, key, &version.manifest));
+    let is_storage = |key: &Key| [Kind::Claim, Kind::ConfigMap].contains(&key.kind);
     all.map(|(key, _)| key.clone())
-        .filter(|key| key.kind != Kind::Claim || volumes == Volumes::Delete)
+        .filter(|key| !is_storage(key) || volumes == Volumes::Delete)
         .collect()
 }
 
@@ -318,23 +355,39 @@ fn must_start_over(agent: &Agent, key: &Key, content: &Content) -> bool {
         || agent.state.borrow().replicas.iter().any(has_ended)
 }
 
+async fn put<'a>(
+    agent: &Agent,
+    objects: impl IntoIterator<Item = &'a (Key, Content)>,
+    origin: &Option<Origin>,
+) -> Result<&'static str> {
+    let change = |(key, content): &'a (Key, Content)| {
+        let manifest = Manifest {
+            content: content.clone(),
+            kubernetes: None,
+            reach: None,
+            origin: origin.clone(),
+        };
+        (key, Some(manifest))
+    };
+    submit(agent, objects.into_iter().map(change), Change::Whole).await
+}
+
+async fn delete<'a>(
+    agent: &Agent,
+    keys: impl IntoIterator<Item = &'a Key>,
+) -> Result<&'static str> {
+    let changes = keys.into_iter().map(|key| (key, None));
+    submit(agent, changes, Change::Whole).await
+}
+
 /// Makes all changes at once, because each waits for its copies. Returns a warning, which may be
 /// empty.
 async fn submit<'a>(
     agent: &Agent,
-    changes: impl Iterator<Item = (&'a Key, Option<&'a Content>)>,
+    changes: impl Iterator<Item = (&'a Key, Option<Manifest>)>,
+    kind: Change,
 ) -> Result<&'static str> {
-    let change = |(key, content): (&'a Key, Option<&Content>)| {
-        agent.submit(
-            key,
-            content.map(|content| Manifest {
-                content: content.clone(),
-                kubernetes: None,
-                reach: None,
-            }),
-            Change::Whole,
-        )
-    };
+    let change = |(key, manifest)| agent.submit(key, manifest, kind);
     let copies: Result<Vec<_>, _> = join_all(changes.map(change)).await.into_iter().collect();
     let copies = copies.context("the change is incomplete: repeat the command")?;
     Ok(if copies.iter().any(Vec::is_empty) {

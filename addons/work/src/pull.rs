@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, ensure};
 use sdk::control::error_text;
 use serde_json::json;
-use work_compose::Project;
 use work_model::{Container, Content, Manifest, NodeId, Pull, Template, Workload};
 use work_runtime::Request;
 use work_runtime::channel::Output;
@@ -18,6 +17,7 @@ use crate::agent::Agent;
 use crate::commands::{RESTARTED_AT, Report};
 use crate::objects::{Change, workload_key};
 use crate::operation::Operation;
+use crate::project::{Target, origin};
 
 /// The annotation that fixes the images of tags. Its value is a list of `IMAGE@DIGEST`, separated by
 /// commas.
@@ -40,7 +40,11 @@ fn tag(container: &Container) -> Option<&str> {
     image.filter(|image| container.pull != Pull::Never && !image.contains('@'))
 }
 
-pub(crate) async fn pull(agent: &Agent, project: &Project, client: &Output) -> Result<Report> {
+pub(crate) async fn pull(agent: &Agent, target: &Target, client: &Output) -> Result<Report> {
+    origin::require(agent, target).await?;
+    origin::record(agent, target).await?;
+
+    let project = &target.project;
     let mut lines = vec![];
     let mut updated = vec![];
     for (key, content) in &project.objects {

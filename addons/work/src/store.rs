@@ -340,6 +340,7 @@ mod tests {
                 content: Content::Data(BTreeMap::new()),
                 kubernetes: None,
                 reach: None,
+                origin: None,
             },
             text: " ".repeat(MANIFEST_MAX),
             is_unconfirmed: false,

@@ -168,7 +168,10 @@ impl Agent {
         let Network { view, volumes, .. } = &*self.network.borrow();
         let key = crate::objects::workload_key(name);
         let head = self.store.borrow().heads.get(&key).cloned();
-        let program = Program::new(&head.unwrap_or_default(), workload);
+        let program = Program {
+            keeps_image_volumes: self.keeps_image_volumes(name),
+            ..Program::new(&head.unwrap_or_default(), workload)
+        };
 
         let mut spec = self.spec(name, &program, view, volumes, [].iter());
         spec.unable.clear();
@@ -195,6 +198,7 @@ impl Agent {
             .count();
         let can_run = self.can_run(name, program);
         let has_images = matches!(self.prefetched(name, program.revision), Some(Ok(_)));
+        let homes = self.homes(name, program, volumes);
         let needed = self.needed_claims(&program.workload);
         Spec {
             forbidden: self.forbidden(view, owner(name)),
@@ -210,12 +214,11 @@ impl Agent {
                 .get(name, program.head.uid)
                 .map(|old| old.revision),
             lacks_images: program.needs_images() && !has_images,
-            homes: self.homes(name, program, volumes),
             claims: needed
                 .into_iter()
                 .map(|claim| (claim.into(), self.claim_uid(claim)))
                 .collect(),
-            ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX))
+            ..program.spec(name, hosts.try_into().unwrap_or(u32::MAX), homes)
         }
     }
 
@@ -414,8 +417,12 @@ impl Agent {
                     .get(name)
                     .filter(|program| program.head == version.head)
                     .cloned();
-                let program =
-                    known.unwrap_or_else(|| Rc::new(Program::new(&version.head, workload)));
+                let program = known.unwrap_or_else(|| {
+                    Rc::new(Program {
+                        keeps_image_volumes: self.keeps_image_volumes(name),
+                        ..Program::new(&version.head, workload)
+                    })
+                });
                 programs.insert(name.clone(), program);
             }
         }

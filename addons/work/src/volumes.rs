@@ -2,6 +2,7 @@
 //!
 //! The `register` says which machine has the data of each, and `access` lets either replicas or an
 //! operation use it. `transfer` moves it, in `groups`. Users have `commands` and a `listing`.
+//! Besides manifests, `images` can declare volumes.
 //!
 //! The runner stores a volume under a label: `NAME-ORDINAL` for a slot, or `NAME-cDIGESTUID` for a
 //! claim. So a claim that is created again starts empty.
@@ -9,6 +10,7 @@
 pub(crate) mod access;
 pub(crate) mod commands;
 pub(crate) mod groups;
+pub(crate) mod images;
 pub(crate) mod listing;
 pub(crate) mod register;
 pub(crate) mod transfer;

@@ -5,6 +5,7 @@ mod merge;
 mod rebase;
 mod yaml;
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -46,6 +47,17 @@ pub fn default_files(folder: &Path) -> Result<Vec<PathBuf>> {
     };
     let main = find(FILE_NAMES).context("this folder has no compose.yaml: name the file")?;
     Ok([main].into_iter().chain(find(OVERRIDE_NAMES)).collect())
+}
+
+/// The [`work_model::Location::path`] of a project with this first file.
+///
+/// # Errors
+/// If its folder does not exist.
+pub fn location(file: &Path) -> Result<String> {
+    let is_default = |name: &&OsStr| FILE_NAMES.iter().any(|default| name == default);
+    let mut path = folder_of(file)?;
+    path.extend(file.file_name().filter(|name| !is_default(name)));
+    Ok(path.to_string_lossy().into())
 }
 
 /// What the paths and variables of a Compose file refer to.

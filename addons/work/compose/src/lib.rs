@@ -33,7 +33,7 @@ use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 use work_model::{Content, Key, Kind, Labels, Manifest};
 
-pub use document::default_files;
+pub use document::{default_files, location};
 
 use document::Document;
 use findings::Findings;
@@ -150,9 +150,9 @@ pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
         && match &manifest.content {
             Content::Workload(workload) => is_labelled(&workload.template.labels),
             Content::Service { selector, .. } => is_labelled(selector),
-            Content::Empty => key.kind == Kind::Claim && manifest.kubernetes.is_none(),
-            Content::Data(_)
-            | Content::Node { .. }
+            Content::Empty => key.kind == Kind::Claim && manifest.origin().is_some(),
+            Content::Data(_) => key.kind == Kind::ConfigMap && manifest.origin().is_some(),
+            Content::Node { .. }
             | Content::Policy { .. }
             | Content::Backup(_)
             | Content::Ingress(_) => false,
@@ -165,8 +165,15 @@ pub fn is_service(workload: &work_model::Workload) -> bool {
 }
 
 impl Project {
-    /// Whether an object of this project is a name that one of the file's services no longer has.
+    /// Whether an object of this project is a name that one of the file's services no longer has,
+    /// or the placeholder that `down` has left for one of them.
     pub fn has_dropped(&self, key: &Key, content: &Content) -> bool {
+        if key.kind == Kind::ConfigMap {
+            return self.has(&Key {
+                kind: Kind::Workload,
+                name: key.name.clone(),
+            });
+        }
         let Content::Service { selector, .. } = content else {
             return false;
         };

@@ -46,6 +46,7 @@ fn object(sent: Value) -> bool {
         content,
         kubernetes: Some(json!({"object": object})),
         reach: None,
+        origin: None,
     };
     let (shown_id, shown) = export::object(&key, &manifest);
     assert_eq!(

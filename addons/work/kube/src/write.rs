@@ -204,6 +204,7 @@ impl<C: Cluster> Api<C> {
                 content,
                 kubernetes,
                 reach: previous.as_ref().and_then(|old| old.reach.clone()),
+                origin: previous.as_ref().and_then(|old| old.origin().cloned()),
             },
         );
         if request.flag("dryRun") {

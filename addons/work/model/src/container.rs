@@ -228,6 +228,21 @@ pub struct Volume {
     pub is_seeded: bool,
 }
 
+impl Volume {
+    /// A persistent volume that is named after its path, so it keeps its data when others are
+    /// added. The name may be empty or too long.
+    pub fn at(path: &str) -> Self {
+        let name = path
+            .to_lowercase()
+            .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        Self {
+            name: name.trim_matches('-').into(),
+            is_persistent: true,
+            ..Self::default()
+        }
+    }
+}
+
 /// When a container runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -69,6 +69,30 @@ pub struct Manifest {
     /// with these. The agent sets it for the kinds that [`Kind::has_reach`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reach: Option<BTreeSet<String>>,
+    /// See [`Self::origin`]. An edit keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// The command of `hopmesh work` that has defined an object.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Origin {
+    /// Any command that has recorded no location.
+    Command,
+    /// `up` with this Compose file.
+    File(Location),
+}
+
+/// Where the first Compose file of a project is.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Location {
+    /// Its absolute path, or only that of its folder if it has one of the default names.
+    pub path: String,
+    /// The [`work_placement::Offer::disk`] of its machine, which outlasts a new name and new keys.
+    pub disk: u64,
+    /// The name of that machine, for display only.
+    pub machine: String,
 }
 
 impl Kind {
@@ -82,6 +106,13 @@ impl Kind {
 }
 
 impl Manifest {
+    /// Where its definition comes from, or `None` for the Kubernetes API.
+    pub fn origin(&self) -> Option<&Origin> {
+        let mut sent = self.kubernetes.iter().flat_map(|state| state.get("object"));
+        let implied = sent.next().is_none().then_some(&Origin::Command);
+        self.origin.as_ref().or(implied)
+    }
+
     /// Whether its [`Self::reach`] includes this [`Key::name`].
     pub fn reaches(&self, name: &str) -> bool {
         self.reach.as_ref().is_none_or(|names| names.contains(name))
@@ -274,6 +305,7 @@ mod tests {
             content: Content::Workload(workload.into()),
             kubernetes: None,
             reach: None,
+            origin: None,
         };
         assert_eq!(Manifest::decode(&manifest.encode()).unwrap(), manifest);
         Manifest::decode(&manifest.encode().replace("workload2", "workload")).unwrap_err();

@@ -14,7 +14,7 @@ use ring::digest::{SHA256, digest};
 use sdk::durable;
 use serde_json::Value::{self, Null};
 use tokio::time::{Instant, sleep};
-use work_model::Pull;
+use work_model::{Container, Pull};
 use work_runtime::check;
 
 use crate::libpod::{self, call};
@@ -24,7 +24,7 @@ use crate::limits::{
 };
 use crate::name::entries;
 use crate::offer::{self, FreeSpace};
-use crate::{podman, proxy, registry, storage};
+use crate::{podman, proxy, registry, specification, storage};
 
 /// Begins the line of a login in a [`Record`].
 const LOGIN: &str = "login ";
@@ -68,6 +68,19 @@ pub(crate) async fn provide(
         (Pull::Always, _) | (_, None) => pull(network, &reference, logins).await,
     };
     provided.with_context(|| format!("cannot pull {image}"))
+}
+
+/// See [`work_runtime::Request::ImageVolumes`].
+pub(crate) async fn volumes(
+    network: &str,
+    container: &Container,
+    logins: &[String],
+) -> Result<Vec<PathBuf>> {
+    let name = container.image.as_deref().context("it has no image")?;
+    let image = provide(network, name, container.pull.min(Pull::Missing), logins).await?;
+    let description = inspect(&image.id).await?;
+    ensure!(!description.is_null(), "podman no longer has {name}");
+    Ok(specification::uncovered_volumes(container, &description))
 }
 
 /// Finds a stored image. One that was pulled with a login counts only with that login.

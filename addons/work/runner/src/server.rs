@@ -76,6 +76,9 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
             pods.all.send_modify(|_| {});
             reply(stream, provided.map(|image| image.digest)).await
         }
+        Request::ImageVolumes { container, logins } => {
+            reply(stream, images::volumes(&network, &container, &logins).await).await
+        }
         Request::VolumeUse => reply(stream, offer::volume_use(&network).await).await,
         Request::List => reply(stream, Ok(pods.list(&network))).await,
         Request::Watch => watch(pods, &network, stream).await,

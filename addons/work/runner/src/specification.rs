@@ -102,9 +102,17 @@ pub(crate) fn replacements(task: &Task) -> impl Iterator<Item = (&'static str, S
         .filter(|(path, _)| !task.container.folders.contains_key(*path))
 }
 
-/// The temporary volumes for the paths that the image declares. Those inside a volume of the
-/// container get none, because their data would end with the container.
+/// The temporary volumes for the paths that the image declares.
 fn image_volumes(container: &Container, image: &Value) -> Vec<Value> {
+    let options = ["rprivate", "rw", "nodev", "exec"];
+    let describe = |path| json!({"Name": "", "Dest": path, "Options": options});
+    let paths = uncovered_volumes(container, image);
+    paths.into_iter().map(describe).collect()
+}
+
+/// The paths that the image declares as volumes. The data of those inside a volume of the container
+/// belongs to that volume.
+pub(crate) fn uncovered_volumes(container: &Container, image: &Value) -> Vec<PathBuf> {
     let mounted = || container.volumes.keys().chain(container.folders.keys());
     let is_covered = |path: &Path| {
         let mut fixed = container.files.keys().chain(&container.directories);
@@ -112,11 +120,7 @@ fn image_volumes(container: &Container, image: &Value) -> Vec<Value> {
     };
     let declared = image["Config"]["Volumes"].as_object().into_iter();
     let paths = declared.flat_map(|all| all.keys()).map(|path| clean(path));
-    let options = ["rprivate", "rw", "nodev", "exec"];
-    BTreeSet::from_iter(paths.filter(|path| !is_covered(path)))
-        .into_iter()
-        .map(|path| json!({"Name": "", "Dest": path, "Options": options}))
-        .collect()
+    Vec::from_iter(BTreeSet::from_iter(paths.filter(|path| !is_covered(path))))
 }
 
 /// An absolute path without `.` and `..`.

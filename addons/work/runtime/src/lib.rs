@@ -216,6 +216,14 @@ pub enum Request {
         /// [`Pod::logins`].
         logins: Vec<String>,
     },
+    /// Returns the paths that the image of a container declares as volumes, and that none of its
+    /// mounts covers. Their data ends with each run of the container.
+    ImageVolumes {
+        /// The container, whose image is in the machine's store.
+        container: Container,
+        /// [`Pod::logins`].
+        logins: Vec<String>,
+    },
     /// Returns the [`PodStatus`] of each pod from its `Connect` until its `Stop`. The context is
     /// empty before `Start`.
     List,

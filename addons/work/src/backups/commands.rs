@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use data_encoding::BASE32_NOPAD;
+use sdk::control::error_text;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::timeout;
@@ -121,6 +122,7 @@ async fn set(agent: &Agent, name: &str, terms: Terms, client: &Output) -> Result
         content: Content::Backup(backup),
         kubernetes: None,
         reach: None,
+        origin: None,
     };
     agent
         .submit(&key(name), Some(manifest), Change::Whole)
@@ -348,6 +350,7 @@ pub(crate) async fn restore(agent: &Agent, request: Restore, client: &Output) ->
     let coverage = Coverage::of(agent);
     let mut lines = vec![];
     let mut restored = vec![];
+    let mut is_complete = true;
     for group in &groups {
         let mut wanted = group.clone();
         let is_running = |it: &Entry| it.running_holder(&agent.network.borrow().view).is_some();
@@ -363,7 +366,15 @@ pub(crate) async fn restore(agent: &Agent, request: Restore, client: &Output) ->
             format!("no backup covers {names}: `hopmesh work volumes import` reads an archive")
         })?;
         let receiver = choose_receiver(agent, plan, group, request.to.as_deref())?;
-        let result = restore_group(agent, plan, &wanted, &receiver, &request, client).await?;
+        let result = match restore_group(agent, plan, &wanted, &receiver, &request, client).await {
+            Ok(result) => result,
+            // A volume that is younger than the copy must not hold back the others.
+            Err(error) => {
+                lines.push(error_text(&error));
+                is_complete = false;
+                continue;
+            }
+        };
 
         let machine = agent.network.borrow().name_of(&receiver);
         lines.extend(result.sentences(&wanted, &machine));
@@ -371,6 +382,7 @@ pub(crate) async fn restore(agent: &Agent, request: Restore, client: &Output) ->
             json!({"name": entry.volume.name, "machine": machine, "copied_unix": result.copied_unix})
         }));
     }
+    ensure!(is_complete, lines.join("\n"));
     ensure!(
         !lines.is_empty(),
         "a running machine has the data of {name}: add --replace to overwrite it"

@@ -11,7 +11,7 @@ use super::volumes::Archive;
 use super::{call, operation};
 use crate::commands::{Report, Request, Task};
 use crate::limits::GRACE_DEFAULT_S;
-use crate::project::Volumes;
+use crate::project::Target;
 use crate::validation::check_submitted;
 
 /// Selects a project.
@@ -23,15 +23,18 @@ pub(super) struct Selection {
     /// Name of the project [default: the file's `name`, or its folder]
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
+    /// Accept a project of this name that comes from another file, folder or machine
+    #[arg(long)]
+    take_over: bool,
 }
 
 impl Selection {
     /// The volumes get their first content before any replica can start.
     pub(super) async fn up(self, options: &Options) -> Result<Report> {
-        let project = self.load()?;
+        let target = self.load()?;
         let mut lines = vec![];
-        if !project.seeds.is_empty() {
-            let prepared = call(options, Request::Prepare(project.clone())).await?;
+        if !target.project.seeds.is_empty() {
+            let prepared = call(options, Request::Prepare(target.clone())).await?;
             let seeds: Vec<(Seed, String)> = serde_json::from_value(prepared.json)?;
             for (Seed { claim, path }, machine) in seeds {
                 let archive = Archive::pack(&path)?;
@@ -41,7 +44,7 @@ impl Selection {
             }
         }
 
-        let report = operation::run(options, Task::Up(project)).await?;
+        let report = operation::run(options, Task::Up(target)).await?;
         lines.push(report.text);
         Ok(Report {
             text: lines.join("\n"),
@@ -49,23 +52,38 @@ impl Selection {
         })
     }
 
-    pub(super) fn down(self, volumes: Volumes) -> Result<Request> {
-        let name = match &self.project_name {
-            Some(name) => work_compose::namespace(name)?,
-            None => work_compose::name_of(&self.files()?, &variables())?,
-        };
-        Ok(Request::Down(name, volumes))
+    /// Like [`Self::load`], but the files may have problems, and a named project needs none.
+    pub(super) fn locate(&self) -> Result<Target> {
+        self.load().or_else(|_| {
+            let name = match &self.project_name {
+                Some(name) => work_compose::namespace(name)?,
+                None => work_compose::name_of(&self.files()?, &variables())?,
+            };
+            self.target(Project {
+                name,
+                ..Project::default()
+            })
+        })
     }
 
-    pub(super) fn load(self) -> Result<Project> {
-        let files = self.files()?;
+    pub(super) fn load(&self) -> Result<Target> {
         let settings = Settings {
-            name: self.project_name,
+            name: self.project_name.clone(),
             variables: variables(),
             grace_s: GRACE_DEFAULT_S,
             check: check_submitted,
         };
-        work_compose::load(&files, &settings)
+        self.target(work_compose::load(&self.files()?, &settings)?)
+    }
+
+    fn target(&self, project: Project) -> Result<Target> {
+        let files = self.files().unwrap_or_default();
+        let path = files.first().map(|file| work_compose::location(file));
+        Ok(Target {
+            project,
+            path: path.transpose()?,
+            takes_over: self.take_over,
+        })
     }
 
     fn files(&self) -> Result<Vec<PathBuf>> {

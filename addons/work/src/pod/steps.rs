@@ -105,18 +105,27 @@ impl Steps {
             .provide_images(&self.pod.context.slot, program, &mut pod.containers)
             .await?;
         self.send(Step::Admit, Event::Pulled(digests.clone()));
-        pod.context = serde_json::to_string(&Context {
-            digests,
-            ..self.pod.context.clone()
-        })?;
         self.guard()
             .await?
             .admit(&mut pod, |reason| {
                 waiting(format!("waiting for etcd: {reason}"))
             })
             .await;
-        self.agent.provide_volumes(&self.pod, program).await?;
+
         self.agent.label_claims(&mut pod.containers)?;
+        let workload = &self.pod.context.slot.workload;
+        let has_image_volumes = self
+            .agent
+            .add_image_volumes(workload, program, &mut pod)
+            .await?;
+        self.pod.has_image_volumes.set(has_image_volumes);
+        self.agent.provide_volumes(&self.pod, program).await?;
+
+        pod.context = serde_json::to_string(&Context {
+            digests,
+            has_image_volumes,
+            ..self.pod.context.clone()
+        })?;
         self.send(Step::Admit, Event::Admitted(pod.into()));
         Ok(())
     }

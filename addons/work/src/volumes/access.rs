@@ -110,7 +110,7 @@ impl Agent {
             entries.push(self.entry(&volume.with_context(missing)?));
         }
         let own = slot_volume(pod.name.clone());
-        if program.has_slot_volumes() && slot_of(&own).is_some() {
+        if pod.has_slot_volume(program) && slot_of(&own).is_some() {
             entries.push(self.entry(&own));
         }
         if entries.is_empty() {
@@ -182,12 +182,17 @@ impl Agent {
         let settings = self.settings.borrow();
         let is_abandoned = |it: &&Entry| !it.has_data() && it.is_outdated_on(&self.node.id);
         let abandoned = settings.register.entries.values().filter(is_abandoned);
-        // The name of a slot can return in a workload without volumes.
-        let is_needed = |it: &&Entry| !self.network.borrow().users(&[(*it).clone()]).is_empty();
-        for pod in abandoned
-            .filter(is_needed)
-            .flat_map(|it| self.users_of(&it.volume))
-        {
+        let users = |entry: &Entry| {
+            let network = self.network.borrow();
+            let mut pods = self.users_of(&entry.volume);
+            // The name of a slot can return in a workload without volumes.
+            pods.retain(|pod| {
+                let program = network.programs.get(&pod.context.slot.workload);
+                entry.volume.is_claim || program.is_some_and(|it| pod.has_slot_volume(it))
+            });
+            pods
+        };
+        for pod in abandoned.flat_map(users) {
             // A pod that has not started yet may be about to create the volume.
             if pod.claim(&self.mirror.borrow()).is_running {
                 pod.give(Order::Stop);
@@ -248,7 +253,7 @@ impl Agent {
             let volume = slot_volume(label);
             let program = programs.get(slot_of(&volume)?.0);
             program
-                .is_none_or(|it| it.has_slot_volumes())
+                .is_none_or(|it| it.may_have_slot_volumes())
                 .then_some(volume)
         };
 

@@ -1,22 +1,28 @@
 //! `hopmesh work volumes`: lists the data that the machines have, and deletes it.
 
-use anyhow::{Result, bail, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use sdk::Screen;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 use work_consensus::owner;
 use work_model::{Error, Machine, VolumeUse};
 use work_runtime::Request;
+use work_runtime::channel::Output;
 
 use super::access::Lock;
-use super::claim_key;
+use super::commands::abandon;
 use super::register::Entry;
+use super::{claim_key, is_claim_of};
 use crate::access::DEPLOY;
 use crate::agent::Agent;
 use crate::backups::Coverage;
 use crate::calls::{Call, unavailable};
 use crate::commands::{Report, table};
+use crate::limits::{COPY_TIMEOUT, PAUSE_TIMEOUT, RETRY};
 use crate::objects::Change;
 
 /// The data of a volume on one machine.
@@ -52,6 +58,14 @@ struct Line {
     copied_unix: Option<u64>,
     #[serde(skip)]
     last_copy: String,
+}
+
+impl Line {
+    /// The workload whose replica has this volume for itself.
+    fn workload(&self) -> Option<&str> {
+        let (workload, _) = self.name.rsplit_once('-')?;
+        (!self.is_claim && !is_claim_of(&self.name, workload)).then_some(workload)
+    }
 }
 
 impl Inventory {
@@ -213,6 +227,57 @@ pub(crate) async fn delete(agent: &Agent, name: &str, machine: Option<&str>) -> 
         text: format!("Deleted {name} on {}, with its data.", host.name),
         json: json!({"name": name, "machine": host.name}),
     })
+}
+
+/// The workloads among these whose replicas have volumes of their own.
+pub(crate) async fn with_own_volumes(agent: &Agent, workloads: &[String]) -> BTreeSet<String> {
+    let lines = own_volumes(agent, workloads).await;
+    let owners = lines.iter().filter_map(Line::workload);
+    owners.map(Into::into).collect()
+}
+
+/// Deletes those volumes, after the deletion of their workloads. Data on a machine that does not
+/// answer is abandoned.
+pub(crate) async fn delete_own_volumes(
+    agent: &Agent,
+    workloads: &[String],
+    client: &Output,
+) -> Result<()> {
+    let unused = async {
+        loop {
+            let lines = own_volumes(agent, workloads).await;
+            match lines.iter().find(|line| line.is_used) {
+                Some(line) => client.show(format!("Waiting for {} to stop", line.name)),
+                None => return lines,
+            }
+            sleep(RETRY).await;
+        }
+    };
+    let lines = timeout(PAUSE_TIMEOUT, unused).await.ok();
+    let lines = lines.context("a replica does not stop: see `hopmesh work list`")?;
+
+    for line in &lines {
+        match line.bytes {
+            Some(_) => delete(agent, &line.name, Some(&line.machine)).await?,
+            None => abandon(agent, &line.name).await?,
+        };
+    }
+
+    // The next command must not find the data in the register.
+    let is_deleted = |entry: &Entry| lines.iter().any(|line| line.name == entry.volume.name);
+    let mut network = agent.network.subscribe();
+    let is_forgotten = network.wait_for(|network| {
+        let mut entries = network.volumes.values();
+        !entries.any(|entry| entry.has_data() && !entry.volume.is_claim && is_deleted(entry))
+    });
+    drop(timeout(COPY_TIMEOUT, is_forgotten).await);
+    Ok(())
+}
+
+async fn own_volumes(agent: &Agent, workloads: &[String]) -> Vec<Line> {
+    let mut lines = lines(agent, &collect(agent).await);
+    lines.retain(|line| workloads.iter().any(|name| line.workload() == Some(name)));
+    lines
 }
 
 /// Whether another machine, which may be silent, has current or outdated data of a claim.

@@ -157,7 +157,7 @@ pub(super) fn slot_volume(label: String) -> Volume {
 }
 
 /// The workload and the ordinal of a slot's volume.
-pub(super) fn slot_of(volume: &Volume) -> Option<(&str, u32)> {
+pub(crate) fn slot_of(volume: &Volume) -> Option<(&str, u32)> {
     let (workload, ordinal) = volume.name.rsplit_once('-')?;
     let ordinal = ordinal.parse().ok().filter(|it| *it < REPLICAS_MAX)?;
     let is_slot = !volume.is_claim && etcd_owner(&volume.name).is_none();
@@ -172,7 +172,7 @@ pub(crate) fn scope(volume: &Volume) -> &str {
 /// Whether a workload must run on the machine of a volume.
 pub(crate) fn needs(name: &str, program: &Program, volume: &Volume) -> bool {
     match slot_of(volume) {
-        Some((workload, _)) => workload == name && program.has_slot_volumes(),
+        Some((workload, _)) => workload == name && program.may_have_slot_volumes(),
         None => program.workload.claims().any(|claim| claim == volume.name),
     }
 }

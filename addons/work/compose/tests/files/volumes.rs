@@ -42,6 +42,7 @@ fn volumes_become_claims_and_read_only_mounts_become_files() {
             content,
             kubernetes: None,
             reach: None,
+            origin: None,
         };
         assert!(
             owns("my-shop", &key, &manifest) && !owns("shop", &key, &manifest),

@@ -14,6 +14,7 @@ async fn store(cluster: &Memory, kind: Kind, content: Value) {
         content: serde_json::from_value(content).unwrap(),
         kubernetes: None,
         reach: None,
+        origin: None,
     };
     let key = key(kind, "web");
     cluster.put(&key, Some(manifest)).await.unwrap();

@@ -314,6 +314,7 @@ async fn a_file_that_the_first_agent_has_stored_gets_the_new_defaults_with_its_n
             content: Content::Workload(first.into()),
             kubernetes: Some(json!({"object": object})),
             reach: None,
+            origin: None,
         };
         cluster
             .put(&key(Kind::Workload, "web"), Some(manifest))

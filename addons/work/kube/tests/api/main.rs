@@ -258,7 +258,7 @@ async fn edits_keep_the_settings_of_work_run() {
         let template = serde_json::from_value(template).unwrap();
         let selector = [("gpu".into(), "yes".into())].into();
         let mut web = Workload { replicas: 1, template, selector, grace_s: 5, is_exclusive: true, etcd_members: 5, ..Workload::default() };
-        let manifest = Manifest { content: Content::Workload(web.clone().into()), kubernetes: None, reach: None };
+        let manifest = Manifest { content: Content::Workload(web.clone().into()), kubernetes: None, reach: None, origin: None };
         cluster.put(&key(Kind::Workload, "web"), Some(manifest)).await.unwrap();
         cluster.ok(MERGE, &format!("{WEB}/scale"), json!({"spec": {"replicas": 3}})).await;
         cluster.ok(STRATEGIC, WEB, with_container(json!({"resources": {"limits": {"memory": "1.5Gi"}}}))).await;
@@ -281,6 +281,7 @@ async fn a_drain_survives_a_label_and_ends_with_uncordon() {
             content: node(true, [].into()),
             kubernetes: None,
             reach: None,
+            origin: None,
         };
         cluster
             .put(&key(Kind::Node, "a"), Some(manifest))

@@ -100,7 +100,7 @@ async fn undo_restores_the_files_of_work_run() {
                 ..Workload::default()
             }
         };
-        let manifest = |file| Manifest { content: Content::Workload(version(file).into()), kubernetes: None, reach: None };
+        let manifest = |file| Manifest { content: Content::Workload(version(file).into()), kubernetes: None, reach: None, origin: None };
         let second = work_kube::with_history(&key, Some(&manifest("YQ==")), manifest("Yg=="));
         cluster.put(&key, Some(second)).await.unwrap();
         let sets = cluster.get(SETS).await;

@@ -90,6 +90,8 @@ fn submit(laptop: &Booted) {
         .expect("the test's folder must be writable");
     laptop
         .shell("cd; hopmesh work run db --exclusive --volume /srv/db --memory 1G ./postgres.toml");
+    let shared = "cd; hopmesh work run db --etcd 3 --volume /srv/db --memory 1G ./postgres.toml";
+    prints(laptop, shared, "db would lose --exclusive");
     laptop.shell(r#"hopmesh work on jobs --grace 5 -- /bin/sh -c 'echo "took $(cat) on $HOPMESH_NODE"; sleep infinity'"#);
     laptop.shell(&format!("hopmesh work run web --replicas 2 {WEB}"));
 }

@@ -63,6 +63,21 @@ services:
     command: sleep 9999
     deploy: {placement: {constraints: [node.hostname==a]}}
 "#;
+/// Each start appends a word to a file in its volume. No mount can be at the second path.
+const IMAGE_WITH_VOLUME: &str = r#"cd /root/image; tar c . | podman import --change 'VOLUME /data' \
+--change 'VOLUME /dev/odd' --change 'USER 77' --change 'STOPSIGNAL 9' \
+--change 'CMD ["sh", "-c", "echo $WORD >>/data/index.html; sleep 9999; exit 1"]' \
+- localhost/store"#;
+/// Services that list no volume.
+const UNLISTED: &str = "
+x-store: &store {image: localhost/store, pull_policy: never, restart: always, init: true}
+services:
+  store: {<<: *store, environment: [WORD=VERSION], deploy: {update_config: {order: start-first}}}
+  each:
+    <<: *store
+    environment: [WORD=VERSION]
+    deploy: {mode: global, placement: {constraints: [node.hostname==a]}}
+";
 const REGISTRY: &str = r#"set -e
 echo '{version: 0.1, storage: {inmemory: {}}, http: {addr: "localhost:5000"}}' >/root/registry.yml
 systemd-run --quiet docker-registry serve /root/registry.yml
@@ -130,6 +145,68 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
 
     let address = a_service_keeps_its_address_when_its_machine_is_lost(a, b);
     new_images_arrive_on_request_and_without_a_gap(a, &address);
+}
+
+#[test]
+fn the_volumes_of_an_image_last_until_a_command_deletes_them() {
+    let lab = Lab::new();
+    let networks = ["a", "b"].map(|name| lab.machine(name));
+    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
+    let booted = networks.each_ref().map(boot);
+    Work::join(&booted, None);
+    Work::each(&booted, |machine| {
+        machine.shell(IMAGE);
+        machine.shell(IMAGE_WITH_VOLUME);
+    });
+    let [a, b] = &booted;
+    let run = |word| format!("hopmesh work run solo --image localhost/store --env WORD={word}");
+    let assert_starts = |workload: &str, words: &str| {
+        let read = format!("hopmesh work exec {workload} -- xargs -a /data/index.html");
+        await_output(a, &read, &format!("seeded {words}\n"));
+    };
+
+    Work::offer(a, "--memory 2G --cpus 2");
+    up(a, &UNLISTED.replace("VERSION", "one"));
+    a.shell(&run("one"));
+    for workload in ["store--my-shop", "each--my-shop", "solo"] {
+        assert_starts(workload, "one");
+        a.shell(&format!(
+            "hopmesh work exec {workload} -- killall sleep; true"
+        ));
+        assert_starts(workload, "one one");
+    }
+
+    // An update finds the data, although it should start first, and another machine has more room.
+    Work::offer(b, "--memory 8G --cpus 8");
+    up(a, &UNLISTED.replace("VERSION", "two"));
+    a.shell(&run("two"));
+    for workload in ["store--my-shop", "each--my-shop", "solo"] {
+        assert_starts(workload, "one one two");
+    }
+    a.shell("hopmesh work volumes move solo --to b");
+    assert_starts("solo", "one one two two");
+
+    // The project has no claim, but its data is still protected.
+    a.shell("cd /root/My_Shop; hopmesh work down; mkdir ../other; cp -r . ../other/My_Shop");
+    let from_elsewhere = "cd /root/other/My_Shop; hopmesh work down --volumes";
+    prints(a, from_elsewhere, "belongs to /root/My_Shop on a");
+    up(a, &UNLISTED.replace("VERSION", "three"));
+    assert_starts("store--my-shop", "one one two three");
+    assert_starts("each--my-shop", "one one two three");
+
+    a.shell("cd /root/My_Shop; hopmesh work down --volumes");
+    let list = "ls /var/lib/private/hopmesh-work-runner/home/persistent";
+    assert_eq!([a, b].map(|machine| machine.shell(list)), ["", "solo-0\n"]);
+    up(a, &UNLISTED.replace("VERSION", "four"));
+    assert_starts("store--my-shop", "four");
+
+    // An image without volumes runs in the slot of a deleted one.
+    a.shell("cd /root/My_Shop; hopmesh work down --volumes");
+    up(
+        a,
+        &UNLISTED.replace("localhost/store", "localhost/box, command: sleep 9999"),
+    );
+    prints(a, "hopmesh work list | grep ^0.store", "ready");
 }
 
 /// Returns the address and port of `web`.

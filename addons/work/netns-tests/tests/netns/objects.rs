@@ -3,6 +3,7 @@
 
 mod authors;
 mod copies;
+mod origins;
 mod reach;
 mod secrets;
 
@@ -152,6 +153,18 @@ fn forge(
     manifest: &str,
     change: impl FnOnce(&mut Value),
 ) {
+    let has_name = |row: &Value| row[0]["name"] == name;
+    forge_row(agent, machine, has_name, manifest, change);
+}
+
+/// Like [`forge`], for the first row of [`heads`] that is wanted.
+fn forge_row(
+    agent: &mut AddOn<'_>,
+    machine: &Machine,
+    is_wanted: impl Fn(&Value) -> bool,
+    manifest: &str,
+    change: impl FnOnce(&mut Value),
+) {
     const STORE: &str = r#"cd "$0/manifests"; d=$(printf %s "$1" | sha256sum | head -c 64)
         printf %s "$1" >$d; printf $d"#;
     agent.kill();
@@ -160,7 +173,7 @@ fn forge(
 
     let mut heads = heads(machine);
     let mut rows = heads.as_array_mut().into_iter().flatten();
-    let row = rows.find(|row| row[0]["name"] == name);
+    let row = rows.find(|row| is_wanted(row));
     let row = row.expect("the store must have the object");
     row[1]["digest"] = stored.ok().into();
     row[1]["generation"] = 2.into();
