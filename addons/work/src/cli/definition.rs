@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::Value;
@@ -73,6 +73,7 @@ struct File {
     memory: Option<Value>,
     cpus: Option<Value>,
     env: BTreeMap<String, Value>,
+    required_env: Vec<String>,
     files: BTreeMap<String, String>,
     volumes: Vec<String>,
     require: Labels,
@@ -124,6 +125,15 @@ impl Definition {
             millicpus: either(self.cpus, file.cpus, quantity::millicpus)?.unwrap_or(0),
             ..Container::default()
         };
+        for name in &file.required_env {
+            ensure!(
+                container
+                    .environment
+                    .get(name)
+                    .is_some_and(|it| !it.is_empty()),
+                "the file needs a value for {name}: add --env {name}=VALUE"
+            );
+        }
         let is_exclusive = self.exclusive || file.exclusive;
         let etcd_default = if is_exclusive {
             ETCD_MEMBERS_DEFAULT
@@ -165,18 +175,10 @@ fn text(value: Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A volume is named after its path, so it keeps its data when others are added.
 fn volumes(paths: Vec<String>) -> Result<BTreeMap<String, Volume>> {
     let mut volumes = BTreeMap::<String, Volume>::new();
     for path in paths {
-        let name = path
-            .to_lowercase()
-            .replace(|character: char| !character.is_ascii_alphanumeric(), "-");
-        let volume = Volume {
-            name: name.trim_matches('-').into(),
-            is_persistent: true,
-            ..Volume::default()
-        };
+        let volume = Volume::at(&path);
         if volume.name.is_empty() {
             bail!("{path:?} cannot be a volume: name a directory such as /srv/data");
         }
@@ -216,6 +218,16 @@ mod tests {
             ["sh"]
         );
         assert_eq!(main("run -- /bin/sleep 60").command, ["/bin/sleep", "60"]);
+    }
+
+    #[test]
+    fn the_shipped_database_needs_a_password() {
+        let database = |line| workload(line, include_str!("../../postgres.toml"));
+        for line in ["run", "run --env PASSWORD="] {
+            let refusal = database(line).unwrap_err().to_string();
+            assert!(refusal.contains("--env PASSWORD="), "{refusal}");
+        }
+        database("run --env PASSWORD=mine").unwrap();
     }
 
     #[test]

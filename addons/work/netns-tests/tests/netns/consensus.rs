@@ -23,7 +23,7 @@ const WRITER: &str = "import psycopg2, sys, time
 log = open('/root/acknowledged', 'a', buffering=1)
 while True:
     try:
-        db = psycopg2.connect(host=sys.argv[1], user='postgres', password='change-me', target_session_attrs='read-write',
+        db = psycopg2.connect(host=sys.argv[1], user='postgres', password='of-the-test', target_session_attrs='read-write',
             connect_timeout=2, tcp_user_timeout=3000, keepalives_idle=1, keepalives_interval=1)
         db.autocommit = True
         db.cursor().execute('create table if not exists numbers (n bigint)')
@@ -157,7 +157,7 @@ fn await_standbys(all: &[Booted]) {
 
 fn query(machine: &Booted, sql: &str) -> Option<String> {
     let leader = format!(
-        "host={HOSTS} user=postgres password=change-me target_session_attrs=read-write \
+        "host={HOSTS} user=postgres password=of-the-test target_session_attrs=read-write \
          connect_timeout=2"
     );
     attempt(
@@ -256,6 +256,8 @@ mod long {
                 "/srv/db",
                 "--memory",
                 "1G",
+                "--env",
+                "PASSWORD=of-the-test",
                 "./postgres.toml",
             ],
         );
