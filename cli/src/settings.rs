@@ -129,8 +129,8 @@ fn list(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "settings": all }), table.render(context.screen))
 }
 
-/// Saves the settings in this process's environment, which the service does not inherit, and applies
-/// them. Returns the keys that the file did not have with these values.
+/// Saves the settings in this process's environment, which the service does not inherit, and
+/// applies them. Returns the keys that the file did not have with these values.
 pub(super) fn save_variables(context: &Context<'_>) -> Result<Vec<&'static Key>, Failure> {
     let given = Key::settable().filter_map(|key| Some((key, variable_of(key)?)));
     let mut given: Vec<(&Key, String)> = given.collect();
@@ -163,8 +163,8 @@ pub(super) fn names(keys: &[&Key]) -> String {
     names.join(", ")
 }
 
-/// Edits the file, and applies the change of all keys or of none. Also returns the problems that the
-/// node had before.
+/// Edits the file, and applies the change of all keys or of none. Also returns the problems that
+/// the node had before.
 pub(super) fn apply(
     keys: &[&Key],
     edit: impl FnOnce(&str) -> Result<String, EditError>,

@@ -112,8 +112,8 @@ pub fn add_repository(booted: &Booted, machine: &Machine, release: &Path) -> Pro
     server
 }
 
-/// Compares a machine with its snapshot from before a package was installed. Only the package's user
-/// and its state may remain.
+/// Compares a machine with its snapshot from before a package was installed. Only the package's
+/// user and its state may remain.
 pub fn only_the_user_is_left(machine: &Booted, before: &[String], user: &str) {
     for ((line, before), after) in HOST.iter().zip(before).zip(&snapshot(machine)) {
         let left: Vec<&str> = after

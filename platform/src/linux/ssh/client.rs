@@ -1,8 +1,8 @@
 //! Makes ssh ask the node before a login, with two files of our own for each network.
 //!
 //! SSH libraries also read the system's configuration, but understand only a part of it. Some fail
-//! at any `Match`, and others ignore its conditions. So the file that they find has only an `Include`
-//! in single quotes, which OpenSSH removes and they do not.
+//! at any `Match`, and others ignore its conditions. So the file that they find has only an
+//! `Include` in single quotes, which OpenSSH removes and they do not.
 //!
 //! Must never: replace or remove a file without our mark.
 
