@@ -377,10 +377,7 @@ fn a_new_address_is_reported_once_until_the_node_handles_it() {
 #[test]
 fn the_first_use_of_a_session_is_reported_once() {
     let mut pair = Pair::new();
-    pair.lab.machines[0].is_up = false;
-    pair.lab.lose = Box::new(|f| matches!(Datagram::parse(&f.bytes), Some(Datagram::Control(_))));
-    pair.lab.restart(0);
-    pair.lab.run(SECOND / 4);
+    pair.lab.begin_unused_session(0, 1);
     let inner = packet(pair.a[0], pair.b[0], b"x");
     let session = pair.lab.session(0, 1).unwrap().remote_index;
     let first = pair.inbound(&pair.sealed(PlaintextKind::Data, &inner));

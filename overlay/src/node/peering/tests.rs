@@ -42,8 +42,12 @@ fn a_packet_waits_for_a_session_and_is_then_released() {
         .iter()
         .position(connected)
         .expect("a session must be established");
-    assert!(is_released(&outputs[at + 1]));
-    assert!(matches!(outputs[at + 2], PeeringOutput::Ready(node) if node == other));
+    let released = outputs.iter().position(is_released).unwrap();
+    assert!(released > at + 1, "the first session has no secret");
+    assert!(
+        matches!(outputs[released - 1], PeeringOutput::Established { node, .. } if node == other)
+    );
+    assert!(matches!(outputs[released + 1], PeeringOutput::Ready(node) if node == other));
 
     world.machines[0].outputs.clear();
     stage(&mut world, 0, 1);

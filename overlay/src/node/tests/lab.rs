@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use wire::datagram::Datagram;
 use wire::invite::InviteRole;
 use wire::{Invite, Name, NodeId, Revisions};
 
@@ -260,6 +261,23 @@ impl Lab {
             .peering_mut()
             .handle_candidates(machine.remote.candidate().into_iter().collect(), now);
         self.poll(at);
+    }
+
+    /// Lets machine `at` begin a session with its earlier secret, which the responder does not see in
+    /// use: all control messages are lost from now on.
+    pub(crate) fn begin_unused_session(&mut self, at: usize, responder: usize) {
+        let (node, remote) = (self.id(responder), self.machines[responder].remote);
+        self.lose = Box::new(move |flight| match Datagram::parse(&flight.bytes) {
+            Some(Datagram::Control(_)) => true,
+            Some(Datagram::Initiation(_)) => flight.from == remote,
+            _ => false,
+        });
+        self.machines[at].is_up = true;
+        self.poll(at);
+        self.command(at, |own, now| {
+            own.transport.peers.get_mut(&node).unwrap().retry_now(now);
+        });
+        self.run(Duration::from_millis(250));
     }
 
     /// Like [`Lab::restart`], with another start counter. A lower one simulates a restored backup.

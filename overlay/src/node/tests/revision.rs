@@ -84,9 +84,11 @@ pub(super) fn compared(lab: &Lab, at: usize) -> u64 {
         .sum()
 }
 
-/// Asserts that all pairs have a session with a common revision, and that packets arrive.
+/// Asserts that all pairs have a session with a common revision, and that packets arrive if that
+/// revision has ML-KEM.
 fn talk(lab: &mut Lab) {
     let count = lab.machines.len();
+    let mut expected = vec![0; count];
     for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
         if from == to {
             continue;
@@ -101,9 +103,10 @@ fn talk(lab: &mut Lab) {
             (spoken, Some(lab.machines[to].revisions))
         );
         lab.send(from, to, b"x");
+        expected[to] += usize::from(spoken >= Some(Revision::THIRD));
     }
     lab.run(SECOND);
-    (0..count).for_each(|at| assert_eq!(lab.received(at).len(), count - 1, "at {at}"));
+    (0..count).for_each(|at| assert_eq!(lab.received(at).len(), expected[at], "at {at}"));
 }
 
 /// No node lacks or still requests a record.
@@ -119,7 +122,9 @@ fn rest(lab: &mut Lab) {
     assert_eq!(count(lab), before, "anti-entropy must be idle");
     for at in 0..lab.machines.len() {
         assert_eq!(lab.drops(at, DropReason::Record), 0, "at {at}");
-        assert_eq!(lab.problems(at), [""; 0], "at {at}");
+        let mut problems = lab.view(at).problems;
+        problems.retain(|it| it.code() != "post-quantum-unsupported");
+        assert_eq!(problems, [], "at {at}");
     }
 }
 

@@ -56,9 +56,7 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
         lab.run(SECOND);
         lab.machines[1].is_up = false;
         lab.run(absence);
-        lab.lose = Box::new(|it| matches!(Datagram::parse(&it.bytes), Some(Datagram::Control(_))));
-        lab.restart(1);
-        lab.run(SECOND / 4);
+        lab.begin_unused_session(1, 0);
         let mut first = sealed(&lab, 1, 0, b"first");
         first.from = Remote::Udp {
             socket: SocketId::TEST,
@@ -78,10 +76,7 @@ fn the_responder_seals_once_the_initiator_has_used_the_session() {
     lab.run(SECOND);
     lab.machines[1].is_up = false;
     lab.run(REJECT_AFTER);
-    lab.lose =
-        Box::new(|flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_))));
-    lab.restart(1);
-    lab.run(SECOND / 4);
+    lab.begin_unused_session(1, 0);
     assert!(lab.connected(1, 0), "the initiator has the response");
     assert!(
         !lab.connected(0, 1),
@@ -92,10 +87,6 @@ fn the_responder_seals_once_the_initiator_has_used_the_session() {
     lab.run(SECOND / 4);
     assert!(lab.connected(0, 1));
     assert_eq!(lab.received(0), [b"first"]);
-
-    // The responder has had a post-quantum session with this peer, so its packets wait for another.
-    lab.lose = Box::new(|_| false);
-    lab.run(2 * SECOND);
     assert_eq!(
         lab.received(1),
         [b"early"],
