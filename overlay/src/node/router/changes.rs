@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use ipnet::IpNet;
 use ledger::Changes;
+use wire::control::Message;
 use wire::record::Kind;
 use wire::{Candidate, Claims, NodeId};
 
@@ -115,7 +116,11 @@ impl Node {
         let is_postponed = self.membership.is_eviction_postponed(&node);
         let is_blocked = is_postponed || self.members().is_suspended(&node);
         if let Some(peer) = self.transport.peers.get_mut(&node) {
-            peer.awaits_eviction = is_postponed;
+            let was_postponed = std::mem::replace(&mut peer.awaits_eviction, is_postponed);
+            if was_postponed && !is_postponed && self.members().is_former(&node) {
+                // It learns of its revocation from the refusal of its next handshake.
+                self.send(&node, &Message::Close, now);
+            }
             if is_blocked {
                 self.with_peering(
                     |_, context| Peering::stop_relaying_for(node, context.transport, now),
