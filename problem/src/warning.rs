@@ -109,7 +109,7 @@ impl fmt::Display for Warning {
             ),
             Self::AdminNotSuspended { admin } => write!(
                 f,
-                "{admin} is an admin, so it stays connected and can undo this: run `hopmesh demote \
+                "{admin} is an admin, so it stays connected and can remove others: run `hopmesh demote \
                  {admin}`"
             ),
             Self::PublicMembersMove { admin } => write!(

@@ -108,12 +108,20 @@ impl Ledger {
     }
 
     /// Whether an invite is for a user who is suspended or does not exist, or replaces a machine of
-    /// such a user.
+    /// such a user. An invite without a user counts as that of its maker's, if that one is suspended.
     #[must_use]
     pub fn is_for_inactive_user(&self, invite: &Invite) -> bool {
         let terms = invite.terms();
         let is_inactive = |user| self.active_user(user).is_none();
-        terms.owner.as_ref().is_some_and(is_inactive)
+        let has_suspended_maker = || {
+            let ownership = self.ownership(&Device::Machine(self.machine_id(&invite.maker)));
+            let user = ownership.and_then(|it| self.user(&it.user));
+            user.is_some_and(|user| user.is_suspended)
+        };
+        terms
+            .owner
+            .as_ref()
+            .map_or_else(has_suspended_maker, is_inactive)
             || terms.replaces.is_some_and(|old| self.is_suspended(&old))
     }
 

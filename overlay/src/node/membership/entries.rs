@@ -464,6 +464,15 @@ impl Membership {
     }
 }
 
+/// The result of a decision that only accompanies a removal. An admin that can sign nothing but
+/// removals does without it.
+pub(super) fn if_permitted<T>(decided: Result<T, CommandError>) -> Result<(), CommandError> {
+    match decided {
+        Ok(_) | Err(CommandError::LedgerFull | CommandError::OwnerBlocked(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Whether we have a session with a node that follows the ledger.
 pub(super) fn speaks_ledger(node: &NodeId, context: &Context<'_>) -> bool {
     let peer = context.peers.get(node);

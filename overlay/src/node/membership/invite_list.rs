@@ -7,6 +7,7 @@ use registry::Registry;
 use wire::record::{Content, InviteNote};
 use wire::{EntryId, InviteId, Kind, NodeId, Record};
 
+use super::entries::if_permitted;
 use super::{Context, Membership, MembershipOutput};
 use crate::limits::ID_PREFIX_MIN;
 use crate::members::{is_remembered, seconds_left};
@@ -305,7 +306,7 @@ impl Membership {
             invite.is_some_and(|it| it.entry == entry)
         };
         for admission in self.admissions_for_leases(uses_it) {
-            self.decide(admission, self.command(), context)?;
+            if_permitted(self.decide(admission, self.command(), context))?;
         }
         self.end_invite(Decision::Cancel(entry), self.command(), context)
     }

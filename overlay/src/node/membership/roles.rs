@@ -3,6 +3,7 @@
 use ledger::{Admission, Decision, Office};
 use wire::{Chain, NodeId};
 
+use super::entries::if_permitted;
 use super::{Context, Membership};
 use crate::members::grant;
 use crate::node::naming::Naming;
@@ -123,10 +124,7 @@ impl Membership {
         // holds without it.
         let claims = self.members.credentials(&node);
         if claims.is_some_and(|claims| !claims.roles.is_public()) {
-            match self.record(node, &self.command(), context) {
-                Ok(_) | Err(CommandError::LedgerFull) => {}
-                Err(error) => return Err(error),
-            }
+            if_permitted(self.record(node, &self.command(), context))?;
         }
 
         let machine = match self.waiting_admission(node) {

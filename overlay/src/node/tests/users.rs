@@ -369,8 +369,12 @@ fn a_suspended_admin_can_only_take_access_away() {
     };
     let invite = lab.invite(ADMIN, &terms);
     let boss = lab.join_with(&invite, "boss");
+    let mut earlier = lab.invite(boss, &any_member());
+    earlier.addresses = Vec::from_iter(lab.machines[boss].remote.candidate());
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
+    let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
+    assert_eq!(lab.refusal_with(&earlier), refusal);
 
     let ways_back: [fn(&mut crate::Node, std::time::Instant) -> Option<CommandError>; 5] = [
         |node, now| node.users_mut().resume(&name("ana"), now).err(),
