@@ -74,10 +74,9 @@ impl Revoke {
     fn request(&self) -> api::RevokeMachinesRequest {
         api::RevokeMachinesRequest {
             machines: self.machines.clone(),
-            cancel_invites: self.cancel_invites,
             keep_invites: self.keep_invites,
             with_added: self.with_added,
-            is_dry_run: false,
+            ..<_>::default()
         }
     }
 
@@ -209,12 +208,12 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
             "{names} can join again with the open invite {id}: `{cancel}` prevents that"
         ));
     }
-    for added in machines.iter().filter_map(added_from) {
-        let log = context.command_line("log");
-        warnings.push(format!(
-            "{added}. They stay members: if it was stolen, check `{log}`, and revoke those that \
-             you do not know"
-        ));
+    for machine in machines {
+        let (name, added) = (&machine.node, added_from(machine));
+        let again = context.command_line(&format!("revoke {name} --with-added"));
+        warnings.extend(added.map(|added| {
+            format!("{added}. If {name} was stolen, `{again}` removes those devices too")
+        }));
     }
     for warning in machines.iter().flat_map(|machine| &machine.warnings) {
         if !warnings.contains(warning) {

@@ -126,7 +126,10 @@ fn a_revocation_names_the_guests_that_go_and_the_added_devices_that_stay() {
     let out = daemon.run(&["revoke", "b"]).out;
 
     assert!(out.contains("lose their access with it: phone."), "{out}");
-    assert!(out.contains("b has added evil, nas. They stay"), "{out}");
+    assert!(
+        out.contains("b has added evil, nas. If b was stolen"),
+        "{out}"
+    );
 }
 
 #[test]

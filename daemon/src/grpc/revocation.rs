@@ -121,7 +121,7 @@ fn select(
         if node.naming().is_guest(selector) {
             guests.push(select_guest(node, selector)?);
         } else {
-            let selected = select_node(node, selector)?;
+            let selected = select_node(node, selector, now)?;
             let dependants = node.dependants_of(&selected.node);
             nodes.push((selected, dependants));
         }
@@ -133,7 +133,7 @@ fn select(
                 guests.push(select_guest(node, &guest.v6.to_string())?);
             }
             for added in dependants.added_machines {
-                let selected = select_node(node, &added.node.to_string())?;
+                let selected = select_node(node, &added.node.to_string(), now)?;
                 let own_guests = Dependants {
                     guests: node.guests_of(&added.node),
                     ..<_>::default()
@@ -158,10 +158,10 @@ fn select(
 }
 
 /// Finds a node that this node may revoke, or ask an admin to revoke.
-fn select_node(node: &Node, selector: &str) -> Result<Selected, CommandError> {
+fn select_node(node: &Node, selector: &str, now: Instant) -> Result<Selected, CommandError> {
     match node.users().request_for_removal(selector)? {
         Some(_) => node.select(selector),
-        None => node.select_revocable(selector),
+        None => node.select_revocable(selector, now),
     }
 }
 
@@ -195,6 +195,7 @@ fn revoke(
         let selector = target.selector();
         let warnings = match &target {
             Target::Guest(_) => remove_guest(node, &selector, now)?.1,
+            Target::Node(selected, ..) if node.is_gone(&selected.node) => vec![],
             Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
         };
         revoked.push(describe(node, &target, &warnings));

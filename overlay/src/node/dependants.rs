@@ -1,6 +1,7 @@
 //! The devices that the revocation of a machine concerns beside that machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use ledger::{Cause, Decision, Device};
 use registry::ZoneGuest;
@@ -25,16 +26,19 @@ impl Node {
     #[must_use]
     pub fn dependants_of(&self, node: &NodeId) -> Dependants {
         let members = self.members();
-        let mut added_from = self.members_by_origin();
+        let mut added_from = self.nodes_by_origin();
         let mut origins = BTreeSet::from([members.machine_id(node)]);
         let mut open = Vec::from_iter(origins.clone());
         let mut added_machines = vec![];
         while let Some(origin) = open.pop() {
             for added in added_from.remove(&origin).unwrap_or_default() {
-                let machine = members.machine_id(&added.node);
+                let machine = members.machine_id(&added);
                 if origins.insert(machine) {
                     open.push(machine);
-                    added_machines.push(added);
+                    let present = members
+                        .claims_of(&added)
+                        .filter(|_| !members.is_former(&added));
+                    added_machines.extend(present.map(Selected::from));
                 }
             }
         }
@@ -54,23 +58,41 @@ impl Node {
         host.map_or_else(Vec::new, |host| self.naming.guests_of(host))
     }
 
-    /// The members by the machines that have asked for their invite, made it, or admitted them.
-    fn members_by_origin(&self) -> BTreeMap<NodeId, Vec<Selected>> {
+    /// Whether a former machine has left a way back behind: an open invite, or an added device.
+    pub(super) fn has_left_traces(&self, node: &NodeId, now: Instant) -> bool {
+        let dependants = self.dependants_of(node);
+        !dependants.added_machines.is_empty()
+            || !dependants.added_guests.is_empty()
+            || !self.invites_of(node, now).is_empty()
+    }
+
+    /// The nodes by the machines that have asked for their invite, made it, or admitted them. Former
+    /// machines count too, or a thief could break the chain by leaving.
+    fn nodes_by_origin(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
         let members = self.members();
-        let mut added_from: BTreeMap<NodeId, Vec<Selected>> = BTreeMap::new();
-        for claims in members.invited().chain(members.suspended()) {
-            if claims.roles.admin || claims.node == members.own_id() {
+        let in_ledger = members.ledger.machines().map(|it| it.keys.node);
+        let nodes: BTreeSet<NodeId> = members
+            .invited()
+            .map(|it| it.node)
+            .chain(in_ledger)
+            .collect();
+
+        let mut added_from: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        for node in nodes {
+            if members.is_admin(&node) || node == members.own_id() {
                 continue;
             }
 
-            let invite = self.membership.joined_with(&claims.node);
+            let invite = self.membership.joined_with(&node);
             let invite = invite.and_then(|entry| members.ledger.decided(&entry));
             let maker = invite.as_ref().map(|it| it.entry.signer());
             let asker = invite.and_then(|it| asker_of(&it.statement?.cause));
-            let origins = [asker, maker, members.admitter_of(&claims.node)];
-            for origin in origins.into_iter().flatten() {
+            for origin in [asker, maker, members.admitter_of(&node)]
+                .into_iter()
+                .flatten()
+            {
                 let added = added_from.entry(members.machine_id(&origin));
-                added.or_default().push(Selected::from(claims));
+                added.or_default().push(node);
             }
         }
         added_from

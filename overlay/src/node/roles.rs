@@ -81,13 +81,26 @@ impl Node {
         Ok(change)
     }
 
-    /// Finds a node, and makes every check of [`Node::revoke`]. Changes nothing.
+    /// Finds a node, and makes every check of [`Node::revoke`]. Changes nothing. It also finds a
+    /// former machine that has left invites or devices behind.
     ///
     /// # Errors
     /// [`CommandError`].
-    pub fn select_revocable(&self, selector: &str) -> Result<Selected, CommandError> {
-        let selected = self.membership.select_revocable(selector, &self.naming);
-        selected.map_err(|error| self.with_root_key_holder(error))
+    pub fn select_revocable(&self, selector: &str, now: Instant) -> Result<Selected, CommandError> {
+        match self.membership.select_revocable(selector, &self.naming) {
+            Err(unknown @ CommandError::NoSuchNode(_)) => {
+                let mut gone = self.membership.select_gone(selector).into_iter();
+                gone.find(|it| self.has_left_traces(&it.node, now))
+                    .ok_or(unknown)
+            }
+            selected => selected.map_err(|error| self.with_root_key_holder(error)),
+        }
+    }
+
+    /// Whether a node has left or was revoked, and no revocation can add to that.
+    #[must_use]
+    pub fn is_gone(&self, node: &NodeId) -> bool {
+        self.membership.is_gone_for_good(node)
     }
 
     /// Removes a node from the network, and cancels [its invites](Node::invites_of).
@@ -95,7 +108,7 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the invites are unchanged.
     pub fn revoke(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        let invites = self.invites_of(&self.select_revocable(selector)?.node, now);
+        let invites = self.invites_of(&self.select_revocable(selector, now)?.node, now);
         let change = self.revoke_keeping_invites(selector, now)?;
         for invite in invites {
             self.cancel_invite(&invite.terms.id.to_string(), now)?;
@@ -112,8 +125,11 @@ impl Node {
         selector: &str,
         now: Instant,
     ) -> Result<RoleChange, CommandError> {
-        let selected = self.select_revocable(selector)?;
+        let selected = self.select_revocable(selector, now)?;
         let node = selected.node;
+        if self.is_gone(&node) {
+            return Ok(RoleChange::new(selected, false));
+        }
         let mut change = if self.membership.needs_end(&node) {
             self.end_of_admin(selected)
         } else {

@@ -98,7 +98,12 @@ impl Membership {
         Ok(selected)
     }
 
-    fn is_gone_for_good(&self, node: &NodeId) -> bool {
+    /// The machines of this name or id that have left or were revoked.
+    pub(crate) fn select_gone(&self, selector: &str) -> Vec<Selected> {
+        self.outsiders(selector, |node| self.is_gone_for_good(node))
+    }
+
+    pub(crate) fn is_gone_for_good(&self, node: &NodeId) -> bool {
         self.members.is_removed(node) && !self.needs_end(node)
     }
 

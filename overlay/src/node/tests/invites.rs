@@ -499,10 +499,17 @@ fn a_machine_could_return_with_its_own_open_invite_or_with_one_that_replaces_it(
     };
     assert_eq!(ids(&lab, 1), [].into());
 
-    lab.command(0, |node, now| node.revoke("web", now)).unwrap();
+    lab.command(0, |node, now| node.revoke_keeping_invites("web", now))
+        .unwrap();
     assert_eq!(ids(&lab, web), [reusable.id, replacement.id].into());
     cancel(&mut lab, 0, &reusable);
     assert_eq!(ids(&lab, web), [replacement.id].into());
+
+    // A former machine can be revoked again for as long as it has a way back.
+    lab.command(0, |node, now| node.revoke("web", now)).unwrap();
+    assert_eq!(ids(&lab, web), [].into());
+    lab.command(0, |node, now| node.revoke("web", now))
+        .unwrap_err();
 }
 
 #[test]

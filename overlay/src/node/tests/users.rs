@@ -446,7 +446,7 @@ fn an_invite_that_replaces_a_machine_ends_with_its_user() {
     lab.administer(|users, now| users.remove(&name("ana"), now))
         .unwrap();
 
-    let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
+    let refusal = JoinError::Refused(EnrolmentRefusal::Cancelled);
     assert_eq!(lab.refusal_with(&invite), refusal);
 }
 

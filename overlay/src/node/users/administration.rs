@@ -284,7 +284,7 @@ impl UserQueries<'_> {
         self.node.membership.must_be_admin()?;
         let user = self.view(name, now)?;
         for machine in &user.machines {
-            self.node.select_revocable(&machine.node.to_string())?;
+            self.node.select_revocable(&machine.node.to_string(), now)?;
         }
         Ok(user)
     }

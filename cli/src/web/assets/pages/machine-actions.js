@@ -104,7 +104,7 @@ function demote(machine) {
 }
 
 export function revocationWarnings({ node, kept_members, warnings }) {
-  const added = `${node} has added ${kept_members.join(", ")}. They stay members: if it was stolen, check the log.`;
+  const added = `${node} has added ${kept_members.join(", ")}. If ${node} was stolen, revoke those devices too.`;
   return kept_members.length > 0 ? [added, ...warnings] : warnings;
 }
 

@@ -67,6 +67,27 @@ impl Lab {
     }
 }
 
+#[test]
+fn a_thief_cannot_hide_an_added_machine_by_leaving() {
+    let mut lab = office();
+    let invite = lab.ask_for_invite(LAPTOP);
+    let first = lab.join_with(&invite, "first");
+    let invite = lab.ask_for_invite(first);
+    let second = lab.join_with(&invite, "second");
+    for at in [first, LAPTOP] {
+        lab.command(at, |node, now| node.leave(false, now)).unwrap();
+        lab.run(5 * SECOND);
+    }
+
+    let admin = &lab.machines[ADMIN].node;
+    let laptop = admin.select_revocable("laptop", lab.now).unwrap();
+    let added = admin.dependants_of(&laptop.node).added_machines;
+    assert_eq!(
+        Vec::from_iter(added.iter().map(|it| it.node)),
+        [lab.id(second)]
+    );
+}
+
 fn hosting_request(guest: GuestId, text: &str) -> UserRequest {
     UserRequest::HostGuest {
         guest,
