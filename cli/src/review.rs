@@ -111,7 +111,13 @@ fn dismiss(request: api::DismissRequest, context: &mut Context<'_>) -> Result<()
     };
     let line = match reply.count {
         0 => "There is nothing to dismiss.".to_owned(),
-        _ if is_damage => "This machine uses its ledger again, as it is now.".to_owned(),
+        _ if is_damage => {
+            let [log, status] = ["log", "status"].map(|it| context.command_line(it));
+            format!(
+                "This machine uses its ledger again. Decisions may be missing, so check `{log}` \
+                 and `{status}`."
+            )
+        }
         1 => format!("Dismissed 1 decision{scope}."),
         count => format!("Dismissed {count} decisions{scope}."),
     };

@@ -41,16 +41,22 @@ impl VoidCause {
 
 pub(crate) fn damaged(is_admin: bool) -> Description {
     let remedy = if is_admin {
-        "Start other members, which send it what they have. Repeat any removal that `hopmesh log` \
-         lacks, and then run"
+        format!(
+            "Start the other members, which send it what they have. Repeat any removal that \
+             `hopmesh log` lacks. Then run `hopmesh dismiss {LEDGER_DAMAGE}`, which also cancels \
+             all open invites."
+        )
     } else {
-        "Start an admin, which sends it the ledger. If there is none, run"
+        format!(
+            "Start all admins, which send it the ledger. `hopmesh dismiss {LEDGER_DAMAGE}` ends \
+             the wait, but may let a revoked machine in."
+        )
     };
     error(
         "The ledger on this machine was damaged. A revocation may be lost, so the machine denies \
          all traffic.",
     )
-    .remedy(format!("{remedy} `hopmesh dismiss {LEDGER_DAMAGE}`."))
+    .remedy(remedy)
 }
 
 pub(crate) fn admission_void(cause: VoidCause) -> Description {

@@ -731,19 +731,18 @@ impl Problem {
                  withdraw the routes.",
             ),
             Self::StateDamaged { directory, files } => warning(format!(
-                "State files were damaged or missing, and have been restored or rebuilt. Their \
-                 remains are in {directory}: {}.",
+                "State files were damaged or missing, and have been restored or rebuilt. The \
+                 damaged copies are in {directory}: {}.",
                 files.join(", ")
             ))
-            .remedy("Check the disk's health, and then delete these remains."),
+            .remedy("Check the disk's health, and then delete these copies."),
             Self::StateLost { directory, files } => error(format!(
-                "State files were damaged, and had no intact copy, so the node has started \
-                 without their content. Their remains are in {directory}: {}.",
+                "State files were damaged together with their mirrors, so content may be lost. The \
+                 damaged copies are in {directory}: {}.",
                 files.join(", ")
             ))
             .remedy(
-                "Restore each file from a backup while the node is down, or add its content \
-                 again. Then delete these remains.",
+                "Check the disk's health, add what is missing again, and then delete these copies.",
             ),
             Self::StateNotSaved { files, reason } => {
                 let files = files.join(", ");

@@ -155,7 +155,7 @@ impl StateDirectory {
         let Some(opened) = opened else {
             return Ok(None);
         };
-        if !opened.is_torn {
+        if !opened.is_torn() {
             let size = opened.content.len();
             self.ends.set_current(file, &self.path_of(file), size);
         }
@@ -303,7 +303,7 @@ pub(super) fn open(file: StateFile, path: &Path) -> Result<Option<frame::Opened>
     let bytes = read_frame(opened, &metadata).map_err(os)?;
     let opened = frame::open_file(file.name(), bytes)
         .map_err(|damage| StoreError::corrupt(file, path, damage))?;
-    if opened.is_torn {
+    if opened.is_torn() {
         tracing::warn!("ignoring the incomplete last change in {}", path.display());
     }
     Ok(Some(opened))

@@ -67,8 +67,14 @@ pub(super) fn head(file: StateFile, content: &[u8]) -> Vec<u8> {
 pub(super) struct Opened {
     /// The content of the intact frames.
     pub(super) content: Zeroizing<Vec<u8>>,
-    /// Whether the last append was interrupted, and so never acknowledged.
-    pub(super) is_torn: bool,
+    /// The damage of the last frame, whose append may have been interrupted.
+    pub(super) tail: Option<Damage>,
+}
+
+impl Opened {
+    pub(super) fn is_torn(&self) -> bool {
+        self.tail.is_some()
+    }
 }
 
 /// Verifies a single frame of `file` and returns its content.
@@ -83,12 +89,12 @@ pub(super) fn open(file: StateFile, frame: &[u8]) -> Result<Zeroizing<Vec<u8>>, 
 pub(super) fn open_file(name: &str, mut bytes: Zeroizing<Vec<u8>>) -> Result<Opened, Damage> {
     let mut read = 0;
     let mut kept = 0;
-    let is_torn = loop {
+    let tail = loop {
         let (length, left) = match split(name.as_bytes(), &bytes[read..]) {
             Ok((content, rest)) => (content.len(), rest.len()),
             // The frames before the damage could pass for a whole ledger, without its later revocations.
             Err(damage) if read == 0 || has_frame(name, &bytes[read..]) => return Err(damage),
-            Err(_) => break true,
+            Err(damage) => break Some(damage),
         };
         if left > 0 && !grows(name) {
             return Err(Damage::Trailing);
@@ -98,14 +104,14 @@ pub(super) fn open_file(name: &str, mut bytes: Zeroizing<Vec<u8>>) -> Result<Ope
         bytes.copy_within(read - length..read, kept);
         kept += length;
         if left == 0 {
-            break false;
+            break None;
         }
     };
 
     bytes.truncate(kept);
     Ok(Opened {
         content: bytes,
-        is_torn,
+        tail,
     })
 }
 

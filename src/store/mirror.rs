@@ -42,8 +42,12 @@ impl StateDirectory {
                 }
                 Ok(Some(mirror))
             }
-            (Ok(Some(original)), mirror) if !original.is_torn => {
+            (Ok(Some(original)), mirror) if !original.is_torn() => {
                 self.renew_mirror(file, &original, mirror);
+                Ok(Some(original))
+            }
+            // Without a mirror, a short last frame is far more often a crash than damage.
+            (Ok(Some(original)), Ok(None)) if original.tail == Some(Damage::Truncated) => {
                 Ok(Some(original))
             }
             (Ok(None), Ok(None)) => Ok(None),
@@ -61,7 +65,7 @@ impl StateDirectory {
     ) {
         let path = self.path_of(file);
         match mirror {
-            Ok(Some(mirror)) if !mirror.is_torn && mirror.content == original.content => return,
+            Ok(Some(mirror)) if !mirror.is_torn() && mirror.content == original.content => return,
             Err(error) if error.is_damage() => self.keep_as_repaired(file, &mirror_of(&path)),
             Ok(_) | Err(_) => {}
         }
@@ -85,10 +89,10 @@ fn is_better(
 ) -> bool {
     let is_cut = |original: &Opened| {
         let is_shorter = grows(file.name()) && original.content.len() < mirror.content.len();
-        (original.is_torn || is_shorter) && mirror.content.starts_with(&original.content)
+        (original.is_torn() || is_shorter) && mirror.content.starts_with(&original.content)
     };
     let original = original.as_ref().ok().and_then(Option::as_ref);
-    !mirror.is_torn && original.is_none_or(is_cut)
+    !mirror.is_torn() && original.is_none_or(is_cut)
 }
 
 /// The path of a file's mirror.
@@ -194,6 +198,23 @@ mod tests {
                 fs::read(&path).unwrap()
             );
         }
+    }
+
+    #[test]
+    fn without_a_mirror_only_a_short_last_frame_passes_for_a_crash() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = two_frames(folder.path());
+        let path = directory.path_of(LEDGER);
+        fs::remove_file(mirror_of(&path)).unwrap();
+        let mut bytes = fs::read(&path).unwrap();
+
+        *bytes.last_mut().unwrap() ^= 1;
+        fs::write(&path, &bytes).unwrap();
+        assert!(directory.read(LEDGER).unwrap_err().is_damage());
+
+        bytes.pop();
+        fs::write(&path, &bytes).unwrap();
+        assert_eq!(*directory.read(LEDGER).unwrap().unwrap(), b"first");
     }
 
     #[test]

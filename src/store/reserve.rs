@@ -52,6 +52,12 @@ impl StateDirectory {
         Ok(())
     }
 
+    /// Whether a file has ever been written here. Only a file with a reserve can tell.
+    #[must_use]
+    pub fn has_had(&self, file: StateFile) -> bool {
+        self.reserve_path(file).is_ok_and(|path| path.exists())
+    }
+
     /// Writes content that the disk has rejected to the reserve. It must not contain secrets.
     ///
     /// # Errors

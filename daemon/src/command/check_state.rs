@@ -121,6 +121,7 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
         ));
     }
 
+    found.extend(judge_keys(path, files));
     found.extend(
         files
             .iter()
@@ -133,6 +134,17 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
             files.len()
         ))
     })
+}
+
+/// Finds a member that lacks its keys or its membership.
+fn judge_keys(path: &str, files: &[(String, Found)]) -> Option<Outcome> {
+    let has = |wanted: &str| files.iter().any(|(name, _)| name == wanted);
+    let mut essential = ["identity.state", "network.state"].into_iter();
+    let missing = essential.find(|name| has("ledger.state") && !has(name))?;
+    Some(Outcome::failed(
+        format!("{path}/{missing} is missing"),
+        "restore it from a backup",
+    ))
 }
 
 fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {

@@ -85,6 +85,8 @@ fn no_command_replaces_a_membership_whose_file_is_missing() {
     for command in [&["up"][..], &["join", &invite], &["leave"]] {
         nas.refused(command, &["network.state is missing", "backup"]);
     }
+    let checked = nas.hopmesh(&["doctor"]).stdout;
+    assert!(checked.contains("network.state is missing"), "{checked}");
 
     fs::hard_link(&moved, &file).unwrap();
     assert_eq!(nas.up().id, up.id);

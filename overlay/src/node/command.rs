@@ -213,8 +213,8 @@ pub enum CommandError {
     /// decisions.
     #[error("the ledger has no room for further decisions of this kind by this admin")]
     LedgerFull,
-    /// This node lacks the entry on which its own membership rests.
-    #[error("this machine has not received the ledger yet")]
+    /// This node lacks the entry on which its own membership rests, or has lost entries.
+    #[error("this machine does not have the whole ledger yet")]
     LedgerMissing,
     /// Erasing the root key would lose it.
     #[error("no copy of the root key was printed on this machine")]

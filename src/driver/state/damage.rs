@@ -88,7 +88,7 @@ pub(super) fn load_ledger(directory: &StateDirectory, network: &NetworkId) -> Re
 
     // The remains are still there if a start has ended before the next write.
     let mut remains = directory.read_remains(file).peekable();
-    if remains.peek().is_none() {
+    if remains.peek().is_none() && !directory.has_had(file) {
         return Ok(StoredLedger::default());
     }
     let salvaged = StoredLedger::salvage(remains, network);

@@ -132,6 +132,18 @@ fn damage_to_a_file_and_its_mirror_is_reported_and_the_node_starts() {
 }
 
 #[test]
+fn a_ledger_that_was_deleted_with_its_mirror_is_in_doubt() {
+    let mut files = started("founder");
+    files.retain(|name, _| !name.starts_with("ledger"));
+    let (_folder, directory) = directory_with(&files);
+    let ledger = store_file(state::StateFile::Ledger);
+    directory.reserve(ledger, 0).unwrap();
+
+    let (salvaged, _) = start(&directory).unwrap();
+    assert!(salvaged.entries().eq([b""]));
+}
+
+#[test]
 fn only_a_directory_with_unused_keys_can_get_a_new_membership() {
     let intact = started("host");
     for name in ["identity.state", "ledger.state.mirror", "guests.state"] {

@@ -8,8 +8,8 @@ use crate::node::{CommandError, Dismissal};
 
 impl Membership {
     /// Stores the detached entries whose ancestors have arrived, and ends the doubt of a member that
-    /// has read an admin's whole ledger. An admin may have been the only one to know its own
-    /// decisions, so only a person ends its doubt.
+    /// has read the whole ledger of every admin. One would not do: it may be the one whose revocation
+    /// was lost. An admin may have been alone in knowing its decisions, so only a person ends its doubt.
     pub(super) fn review_doubt(&mut self, context: &Context<'_>) {
         if !self.members.ledger.is_in_doubt() {
             return;
@@ -22,9 +22,20 @@ impl Membership {
         }
 
         let ledger = &self.members.ledger;
-        let is_admin = |node| ledger.is_admin(&node);
-        let has_read_admin = self.entries.exchange.caught_up_with().any(is_admin);
-        if has_read_admin && !ledger.has_detached() && !is_admin(self.members.own_id()) {
+        let read = &mut self.entries.read_in_doubt;
+        read.extend(
+            self.entries
+                .exchange
+                .caught_up_with()
+                .filter(|it| ledger.is_admin(it)),
+        );
+
+        let mut admins = ledger
+            .verdict()
+            .offices
+            .keys()
+            .filter(|it| ledger.is_admin(it));
+        if !read.is_empty() && admins.all(|it| read.contains(it)) && !ledger.has_detached() {
             self.end_doubt();
         }
     }
@@ -38,15 +49,20 @@ impl Membership {
         Ok(())
     }
 
-    /// Accepts the ledger as it is. An admin first repeats the removals in the detached entries.
+    /// Accepts the ledger as it is. An admin first repeats the removals in the detached entries, and
+    /// cancels all open invites, because their uses and cancellations may be lost.
     pub(super) fn dismiss_damage(
         &mut self,
         context: &Context<'_>,
     ) -> Result<Dismissal, CommandError> {
         let was_in_doubt = self.members.ledger.is_in_doubt();
-        if self.is_admin() {
+        if was_in_doubt && self.is_admin() {
             for removal in self.members.ledger.detached_removals() {
                 self.repeat(removal, context)?;
+            }
+            let open = self.members.ledger.unspent_invites().map(|it| it.entry);
+            for invite in open.collect::<Vec<_>>() {
+                self.cancel_entry(invite, context)?;
             }
         }
 

@@ -37,6 +37,8 @@ pub(super) struct Entries {
     /// The nodes that our unsaved entries remove. They must still receive these.
     leaving: BTreeSet<NodeId>,
     postponed_eviction: Option<PostponedEviction>,
+    /// The admins whose whole log we have read while our ledger is in doubt.
+    pub(super) read_in_doubt: BTreeSet<NodeId>,
     /// When we last began to read the log of each revoked admin.
     hearings: BTreeMap<NodeId, Instant>,
 }
@@ -60,6 +62,7 @@ impl Entries {
             has_failed: false,
             leaving: BTreeSet::new(),
             postponed_eviction: None,
+            read_in_doubt: BTreeSet::new(),
             hearings: BTreeMap::new(),
         }
     }

@@ -93,10 +93,20 @@ fn a_revocation_that_only_the_founder_has_survives_the_loss_of_any_entry() {
 }
 
 #[test]
-fn a_member_stays_closed_until_it_has_read_the_ledger_of_an_admin() {
-    let (mut lab, before) = after_a_revocation(&[STOLEN]);
+fn a_member_stays_closed_until_it_has_read_the_ledger_of_every_admin() {
+    let mut lab = Lab::with(&["nas"]);
+    lab.enrol_admin("stolen");
+    lab.run(SETTLE);
+    lab.machines[STOLEN].is_up = false;
+    let known_to_the_thief = lab.ledger(STOLEN).stored().into_bytes();
+    revoke(&mut lab).unwrap();
+    lab.run(SETTLE);
+
     lab.machines[FOUNDER].is_up = false;
-    lose_entry(&mut lab, NAS, before + 1);
+    let salvaged = StoredLedger::salvage([known_to_the_thief], &lab.ledger(NAS).scope().network());
+    let files = &mut lab.machines[NAS].files;
+    files.insert(StateFile::Ledger, salvaged.into_bytes());
+    lab.restart(NAS);
     lab.restart(STOLEN);
     lab.run(SETTLE);
     assert!(is_in_doubt(&lab, NAS));
@@ -110,7 +120,7 @@ fn a_member_stays_closed_until_it_has_read_the_ledger_of_an_admin() {
 }
 
 #[test]
-fn an_admin_in_doubt_admits_no_machine_with_an_invite_that_it_may_have_cancelled() {
+fn an_invite_from_before_the_damage_admits_no_machine() {
     let mut lab = Lab::with(&["nas"]);
     let invite = lab.invite(FOUNDER, &any_member());
     lab.run(SETTLE);
@@ -121,6 +131,10 @@ fn an_admin_in_doubt_admits_no_machine_with_an_invite_that_it_may_have_cancelled
     lab.apply(&invite, "stranger");
     lab.run(Duration::from_secs(2));
     assert_eq!(lab.ledger(FOUNDER).len(), before);
+
+    dismiss_damage(&mut lab);
+    assert_eq!(lab.ledger(FOUNDER).unspent_invites().count(), 0);
+    assert!(lab.machines[FOUNDER].node.select("stranger").is_err());
 }
 
 #[test]
