@@ -283,14 +283,17 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     let _not_empty = fs::remove_dir(&context.paths.state_dir);
 
     let network = context.network();
-    let mut outcome = "this machine is no longer a member".to_owned();
-    if platform::trust::installed()
-        .iter()
-        .any(|trusted| trusted == network)
+    let changes = platform::trust::remove(network);
+    let outcome = if changes.iter().any(|change| change.error.is_some())
+        || platform::trust::installed().iter().any(|it| it == network)
     {
-        outcome +=
-            &format!(", but still trusts its CA: run `hopmesh --network {network} trust --remove`");
-    }
+        let remove = privileged(&format!("hopmesh --network {network} trust --remove"));
+        format!("this machine is no longer a member, but still trusts its CA: run {remove}")
+    } else if changes.is_empty() {
+        "this machine is no longer a member".to_owned()
+    } else {
+        "this machine is no longer a member, and no longer trusts its CA".to_owned()
+    };
     done(context, &outcome)
 }
 

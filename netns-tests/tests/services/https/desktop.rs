@@ -86,9 +86,12 @@ impl<'m> Desktop<'m> {
 
     /// Runs `sudo hopmesh trust`.
     pub(super) fn trust(&self, options: &[&str]) -> Done {
-        self.machine
-            .launch(&self.wrap(), &[&["trust"], options].concat(), None)
-            .done(4 * DEADLINE)
+        self.hopmesh(&[&["trust"], options].concat())
+    }
+
+    pub(super) fn hopmesh(&self, words: &[&str]) -> Done {
+        let command = self.machine.launch(&self.wrap(), words, None);
+        command.done(4 * DEADLINE)
     }
 
     pub(super) fn stores(&self) -> String {

@@ -80,6 +80,20 @@ fn no_client_accepts_other_names_unless_the_owner_chooses_the_systems_store() {
 }
 
 #[test]
+fn leave_removes_the_ca_from_every_store() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    let desktop = Desktop::new(&a, "");
+    let before = desktop.stores();
+    let _ = desktop.trust(&["--system"]).ok();
+    assert_ne!(desktop.stores(), before);
+
+    let _ = desktop.hopmesh(&["leave"]).ok();
+    assert_eq!(desktop.stores(), before);
+}
+
+#[test]
 fn trust_changes_each_store_once_and_leaves_nothing_behind() {
     let lab = Lab::new();
     let a = lab.machine("a");
