@@ -87,8 +87,8 @@ fn simultaneous_initiations_agree_on_one_session() {
         lab.sent.iter().filter(|flight| is_response(flight)).count(),
         2
     );
-    let a = lab.session(1, 2).unwrap();
-    let b = lab.session(2, 1).unwrap();
+    let a = lab.control_session(1, 2);
+    let b = lab.control_session(2, 1);
     assert_eq!(
         (a.local_index, a.remote_index),
         (b.remote_index, b.local_index),

@@ -512,6 +512,12 @@ impl Lab {
         tables.peer(position)?.session.clone()
     }
 
+    /// The session for control messages, which needs no post-quantum secret.
+    pub(crate) fn control_session(&self, at: usize, other: usize) -> Arc<crate::session::Session> {
+        let peer = self.machines[at].node.transport.peers.get(&self.id(other));
+        peer.unwrap().sessions.current().unwrap().session.clone()
+    }
+
     /// Sends an IPv4 packet from a local program of one machine to another machine.
     pub(crate) fn send(&mut self, from: usize, to: usize, payload: &[u8]) -> Outbound {
         let packet = packet(self.mesh(from)[0], self.mesh(to)[0], payload);

@@ -228,7 +228,7 @@ fn unknown_kinds_are_neither_advertised_nor_accepted() {
     assert_eq!(offered(1, &[known, unknown]), Some(offer(&[known])));
     assert_eq!(offered(1, &[unknown]), None);
     assert_eq!(offered(2, &[unknown]), Some(offer(&[unknown])));
-    let session = lab.session(1, 0).unwrap().local_index;
+    let session = lab.control_session(1, 0).local_index;
     let message = wire::cbor::encode(&Message::Record {
         bytes: bytes.into(),
         age_s: None,

@@ -6,7 +6,6 @@ use crate::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY
 use crate::{DropReason, Event, Port};
 use nat::{Remote, SocketId};
 use std::time::Duration;
-use wire::datagram::Datagram;
 use wire::offload::Offload;
 
 const SECOND: Duration = Duration::from_secs(1);
