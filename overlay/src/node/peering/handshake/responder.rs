@@ -8,6 +8,7 @@ use crate::mac1_keys::Mac1Keys;
 use crate::node::peering::{Context, PeeringOutput, Roster, SessionTable};
 use crate::node::{ClockReading, Params};
 use crate::noise::{Handshake, Noise};
+use crate::peer::Peer;
 use crate::random::Random;
 use crate::runs::{Evidence, Run};
 use crate::secrets::Secrets;
@@ -159,22 +160,7 @@ impl Responder {
             }
         };
 
-        if !has_room_for(chain.claims(), context) {
-            return Err(DropReason::HandshakeFlood);
-        }
-        let noise_key = chain.claims().noise_key;
-        let is_hearing = context.membership.may_hear(&node, now);
-        if is_hearing {
-            context.transport.push(PeeringOutput::Hearing(node));
-        }
-        context
-            .transport
-            .push(PeeringOutput::Credential(Box::new(chain)));
-        let peer = roster
-            .accept_peer(node, noise_key, context, now)
-            .ok_or(DropReason::HandshakeFlood)?;
-
-        peer.awaits_eviction |= is_hearing;
+        let peer = accept(chain, roster, context, now).ok_or(DropReason::HandshakeFlood)?;
         peer.highest_timestamp = payload.timestamp;
         peer.clock = Some(ClockReading {
             unix_s: payload.unix_s,
@@ -344,6 +330,32 @@ fn check_sender(chain: &Chain, remote: Remote, context: &Context<'_>) -> Result<
         return Err(DropReason::Revoked);
     }
     Ok(())
+}
+
+/// The peer for an accepted credential; `None` if there is no room for it.
+fn accept<'a>(
+    chain: Chain,
+    roster: &mut Roster,
+    context: &'a mut Context<'_>,
+    now: Instant,
+) -> Option<&'a mut Peer> {
+    if !has_room_for(chain.claims(), context) {
+        return None;
+    }
+
+    let Claims {
+        node, noise_key, ..
+    } = *chain.claims();
+    let is_hearing = context.membership.may_hear(&node, now);
+    if is_hearing {
+        context.transport.push(PeeringOutput::Hearing(node));
+    }
+    let credential = PeeringOutput::Credential(Box::new(chain));
+    context.transport.push(credential);
+
+    let peer = roster.accept_peer(node, noise_key, context, now)?;
+    peer.awaits_eviction |= is_hearing;
+    Some(peer)
 }
 
 /// Whether we accept a session with this member. Unlisted members must never crowd out listed ones.
