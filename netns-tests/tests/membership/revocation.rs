@@ -5,7 +5,17 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use netns_tests::{DEADLINE, Lab, Machine, Up, peer, ping, stop_ping, wait_until};
 
-use super::secrecy::ON_A_TERMINAL;
+/// Runs its other arguments in a terminal, and answers each question with the first.
+const ANSWER: &str = r#"
+import os, pty, sys
+shown = bytearray()
+def read(terminal):
+    part = os.read(terminal, 4096)
+    shown.extend(part)
+    if shown.endswith(b"[y/N]: "):
+        os.write(terminal, sys.argv[1].encode() + b"\n")
+    return part
+sys.exit(pty.spawn(sys.argv[2:], read) >> 8)"#;
 
 /// The last packet of a revoked node must arrive within this time.
 const EXCLUSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -252,8 +262,12 @@ fn revoke_lists_the_devices_of_a_stolen_machine_before_it_asks_and_can_remove_th
         (guests().contains("watch") && guests().contains("phone")).then_some(())
     });
 
-    let asked = hq.launch(&ON_A_TERMINAL, &["revoke", "laptop"], Some(b"n\nn\n"));
-    let said = asked.done(DEADLINE).stdout;
+    let revoke = |answer| {
+        let terminal = ["python3", "-c", ANSWER, answer];
+        hq.launch(&terminal, &["revoke", "laptop"], None)
+            .done(DEADLINE)
+    };
+    let said = revoke("n").stdout;
     for words in [
         "laptop has added desk, phone@hq.",
         "with it: watch.",
@@ -262,8 +276,7 @@ fn revoke_lists_the_devices_of_a_stolen_machine_before_it_asks_and_can_remove_th
         assert!(said.contains(words), "{said}");
     }
 
-    let asked = hq.launch(&ON_A_TERMINAL, &["revoke", "laptop"], Some(b"y\ny\n"));
-    let _ = asked.done(DEADLINE).ok();
+    let _ = revoke("y").ok();
     let is_revoked = |name| peer(&hq.everybody(), name)["state"] == "revoked";
     assert_eq!(
         ["laptop", "desk", "own"].map(is_revoked),

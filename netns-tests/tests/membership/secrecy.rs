@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use netns_tests::{DEADLINE, Lab, Machine, as_nobody, peer, stop_ping, wait_until};
 
 /// Runs its arguments in a terminal, with standard input as keyboard, and copies the output.
-pub(super) const ON_A_TERMINAL: [&str; 3] = [
+const ON_A_TERMINAL: [&str; 3] = [
     "python3",
     "-c",
     "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) >> 8)",
