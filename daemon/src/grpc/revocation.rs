@@ -116,29 +116,26 @@ fn select(
     now: Instant,
 ) -> Result<Vec<Target>, CommandError> {
     let mut guests: Vec<ZoneGuest> = vec![];
-    let mut nodes: Vec<(Selected, Dependants)> = vec![];
+    let mut nodes: Vec<Selected> = vec![];
     for selector in selectors {
         if node.naming().is_guest(selector) {
             guests.push(select_guest(node, selector)?);
         } else {
-            let selected = select_node(node, selector, now)?;
-            let dependants = node.dependants_of(&selected.node);
-            nodes.push((selected, dependants));
+            nodes.push(select_node(node, selector, now)?);
         }
     }
 
+    let dependants_of = |nodes: &[Selected]| match nodes {
+        [] => vec![],
+        _ => node.dependants_of(&Vec::from_iter(nodes.iter().map(|it| it.node))),
+    };
     if with_added {
-        for (_, dependants) in nodes.clone() {
+        for dependants in dependants_of(&nodes) {
             for guest in dependants.added_guests {
                 guests.push(select_guest(node, &guest.v6.to_string())?);
             }
             for added in dependants.added_machines {
-                let selected = select_node(node, &added.node.to_string(), now)?;
-                let own_guests = Dependants {
-                    guests: node.guests_of(&added.node),
-                    ..<_>::default()
-                };
-                nodes.push((selected, own_guests));
+                nodes.push(select_node(node, &added.node.to_string(), now)?);
             }
         }
     }
@@ -146,14 +143,18 @@ fn select(
     let mut addresses = BTreeSet::new();
     guests.retain(|guest| addresses.insert(guest.v6));
     let mut ids = BTreeSet::new();
-    nodes.retain(|(selected, _)| ids.insert(selected.node));
+    nodes.retain(|selected| ids.insert(selected.node));
 
-    let nodes = nodes.into_iter().map(|(selected, mut others)| {
-        others.added_machines.retain(|it| !ids.contains(&it.node));
-        others.added_guests.retain(|it| !addresses.contains(&it.v6));
-        let invites = node.invites_of(&selected.node, now);
-        Target::Node(selected, invites, others)
-    });
+    let dependants = dependants_of(&nodes);
+    let nodes = nodes
+        .into_iter()
+        .zip(dependants)
+        .map(|(selected, mut others)| {
+            others.added_machines.retain(|it| !ids.contains(&it.node));
+            others.added_guests.retain(|it| !addresses.contains(&it.v6));
+            let invites = node.invites_of(&selected.node, now);
+            Target::Node(selected, invites, others)
+        });
     Ok(guests.into_iter().map(Target::Guest).chain(nodes).collect())
 }
 
@@ -193,12 +194,16 @@ fn revoke(
     let mut revoked = vec![];
     for target in targets {
         let selector = target.selector();
+        let is_gone = matches!(&target, Target::Node(it, ..) if node.is_gone(&it.node));
         let warnings = match &target {
             Target::Guest(_) => remove_guest(node, &selector, now)?.1,
-            Target::Node(selected, ..) if node.is_gone(&selected.node) => vec![],
+            Target::Node(..) if is_gone => vec![],
             Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
         };
-        revoked.push(describe(node, &target, &warnings));
+
+        let mut reply = describe(node, &target, &warnings);
+        reply.keeps_key |= is_gone;
+        revoked.push(reply);
     }
 
     if keeps_invites {

@@ -21,46 +21,47 @@ pub struct Dependants {
     pub added_guests: Vec<ZoneGuest>,
 }
 
+/// The nodes that were added from each machine.
+type AddedFrom = BTreeMap<NodeId, Vec<NodeId>>;
+
 impl Node {
-    /// The dependants of a machine.
+    /// The dependants of each of these machines. This reads all machines of the network once.
     #[must_use]
-    pub fn dependants_of(&self, node: &NodeId) -> Dependants {
+    pub fn dependants_of(&self, nodes: &[NodeId]) -> Vec<Dependants> {
+        let added_from = self.nodes_by_origin();
+        Vec::from_iter(nodes.iter().map(|it| self.find_dependants(it, &added_from)))
+    }
+
+    fn find_dependants(&self, node: &NodeId, added_from: &AddedFrom) -> Dependants {
         let members = self.members();
-        let mut added_from = self.nodes_by_origin();
         let mut origins = BTreeSet::from([members.machine_id(node)]);
         let mut open = Vec::from_iter(origins.clone());
         let mut added_machines = vec![];
         while let Some(origin) = open.pop() {
-            for added in added_from.remove(&origin).unwrap_or_default() {
-                let machine = members.machine_id(&added);
+            for added in added_from.get(&origin).into_iter().flatten() {
+                let machine = members.machine_id(added);
                 if origins.insert(machine) {
                     open.push(machine);
                     let present = members
-                        .claims_of(&added)
-                        .filter(|_| !members.is_former(&added));
+                        .claims_of(added)
+                        .filter(|_| !members.is_former(added));
                     added_machines.extend(present.map(Selected::from));
                 }
             }
         }
         added_machines.sort_by(|one, other| one.name.cmp(&other.name));
 
+        let guests = members.claims_of(node).map(|it| self.naming.guests_of(it));
         Dependants {
-            guests: self.guests_of(node),
+            guests: guests.unwrap_or_default(),
             added_guests: self.guests_added_from(node, &origins),
             added_machines,
         }
     }
 
-    /// The guests that a machine hosts.
-    #[must_use]
-    pub fn guests_of(&self, node: &NodeId) -> Vec<ZoneGuest> {
-        let host = self.members().claims_of(node);
-        host.map_or_else(Vec::new, |host| self.naming.guests_of(host))
-    }
-
     /// Whether a former machine has left a way back behind: an open invite, or an added device.
     pub(super) fn has_left_traces(&self, node: &NodeId, now: Instant) -> bool {
-        let dependants = self.dependants_of(node);
+        let dependants = self.find_dependants(node, &self.nodes_by_origin());
         !dependants.added_machines.is_empty()
             || !dependants.added_guests.is_empty()
             || !self.invites_of(node, now).is_empty()
@@ -68,7 +69,7 @@ impl Node {
 
     /// The nodes by the machines that have asked for their invite, made it, or admitted them. Former
     /// machines count too, or a thief could break the chain by leaving.
-    fn nodes_by_origin(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+    fn nodes_by_origin(&self) -> AddedFrom {
         let members = self.members();
         let in_ledger = members.ledger.machines().map(|it| it.keys.node);
         let nodes: BTreeSet<NodeId> = members
@@ -77,7 +78,7 @@ impl Node {
             .chain(in_ledger)
             .collect();
 
-        let mut added_from: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
+        let mut added_from = AddedFrom::new();
         for node in nodes {
             if members.is_admin(&node) || node == members.own_id() {
                 continue;
@@ -112,6 +113,10 @@ impl Node {
             if let Decision::Own { device, .. } = request.decision {
                 claimed.insert(device);
             }
+        }
+
+        if claimed.is_empty() {
+            return vec![];
         }
 
         let mut guests = self.naming().guests();

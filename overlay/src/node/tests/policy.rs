@@ -427,7 +427,7 @@ fn no_setting_that_an_admin_changes_spreads_its_hold() {
     assert!(holds_a_version(&lab, 2));
     assert_ne!(document(&lab, 2), rules);
 
-    let changes: [fn(&mut Node, Instant) -> Result<(), CommandError>; 5] = [
+    let changes: [fn(&mut Node, Instant) -> _; 5] = [
         |node, now| {
             let record = dns::Change::Add("note".parse().unwrap(), "TXT x".parse().unwrap());
             node.access_mut().change_dns(record, now)

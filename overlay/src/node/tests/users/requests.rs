@@ -81,7 +81,7 @@ fn a_thief_cannot_hide_an_added_machine_by_leaving() {
 
     let admin = &lab.machines[ADMIN].node;
     let laptop = admin.select_revocable("laptop", lab.now).unwrap();
-    let added = admin.dependants_of(&laptop.node).added_machines;
+    let added = admin.dependants_of(&[laptop.node]).remove(0).added_machines;
     assert_eq!(
         Vec::from_iter(added.iter().map(|it| it.node)),
         [lab.id(second)]
