@@ -46,7 +46,7 @@ pub struct StateFile {
     class: Class,
 }
 
-/// What damage to a file leads to.
+/// The class of a file, which decides how its damage is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
     Essential,

@@ -16,7 +16,7 @@ use super::{Class, Damage, EXTENSION, StateDirectory, StateFile, StoreError};
 /// Maximum number of remains of one file with one fate. After that, the last are overwritten.
 const REMAINS_MAX: u32 = 9;
 
-/// What has become of the content of a damaged file.
+/// Whether the content of a damaged file was recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// It was restored from the mirror, or can be rebuilt.

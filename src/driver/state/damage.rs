@@ -1,5 +1,5 @@
-//! What a start does about a state file that is damaged or missing, unless the store has restored
-//! it from its mirror.
+//! Handles damaged and missing state files at the start, if the store cannot restore them from
+//! their mirrors.
 //!
 //! | file | result |
 //! |---|---|
