@@ -368,9 +368,14 @@ fn a_bug_report_has_sections_and_no_public_addresses() {
         json!(["10.7.0.2", "fd12::2"])
     );
     // The number of the host depends on the names in this machine's own checks.
+    let configuration = section("configuration");
+    let (before, after) = configuration.split_once("host-").unwrap();
     assert_eq!(
-        section("configuration").replace(char::is_numeric, ""),
-        "[addresses]\nseeds = [\"host-:\", \"public-v-:\"]"
+        [before, after.trim_start_matches(char::is_numeric)],
+        [
+            "[addresses]\nseeds = [\"",
+            ":41820\", \"public-v4-2:41820\"]"
+        ]
     );
 
     let again = daemon.run(&["bug-report", "--output", target]);
