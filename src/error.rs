@@ -42,6 +42,8 @@ pub enum CallErrorKind {
     Precondition,
     /// The call needs the root key, which this node neither holds nor has borrowed.
     NeedsRootKey,
+    /// The call needs an access policy, and no admin has set one.
+    NeedsPolicy,
     /// No response arrived in time.
     Timeout,
     /// A limit is reached.
@@ -172,7 +174,8 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::OwnerTerms
         | CommandError::Sso(_)
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
-        CommandError::UserExists(_) => CallErrorKind::Exists,
+        CommandError::UserExists(_) | CommandError::FormerUser(_) => CallErrorKind::Exists,
+        CommandError::PolicyNeeded => CallErrorKind::NeedsPolicy,
         CommandError::NoAdminAnswers | CommandError::HostSilent(_) => CallErrorKind::Timeout,
         CommandError::OwnerBlocked(_)
         | CommandError::NotRoot
@@ -211,12 +214,14 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::PolicyMissing
         | CommandError::NameInPolicy(_)
         | CommandError::FormerNameInPolicy(_)
+        | CommandError::ServiceNotDelegated(..)
         | CommandError::RenamedRecently(_)
         | CommandError::Dns(_)
         | CommandError::Recovery(_)
         | CommandError::UserSuspended(_)
         | CommandError::LoggedOut(_)
         | CommandError::UserDisputed(_)
+        | CommandError::UserNotApproved(_)
         | CommandError::NoOwner
         | CommandError::NoProvider
         | CommandError::AddressLinked(_)

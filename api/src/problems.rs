@@ -8,6 +8,8 @@ use crate::{Notice, Problem, Severity};
 pub const ERROR_LINE: &str = "hopmesh-error-line";
 /// The key in the metadata of an error that says that the call needs the root key.
 pub const NEEDS_ROOT_KEY: &str = "hopmesh-needs-root-key";
+/// The key in the metadata of an error that says that the call needs an access policy.
+pub const NEEDS_POLICY: &str = "hopmesh-needs-policy";
 
 impl From<problem::Notice> for Notice {
     fn from(problem::Notice { code, fields, text }: problem::Notice) -> Self {

@@ -240,7 +240,7 @@ fn approve(context: &mut Context<'_>, node: String, reject: bool) -> Result<(), 
     let mut line = format!("{} {state} approved as an exit", reply.node);
     if !reply.requires_approval {
         let command = context.command_line("exit approval required");
-        line += &format!("; that has no effect until you run `{command}`");
+        line += &format!("; that affects only `exit use auto`, until you run `{command}`");
     }
     line += ".";
     context.print(&reply, text::with_warnings(line, &reply.warnings))

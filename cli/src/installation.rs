@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use cmdline::{Context, Failure};
-use platform::service;
+use platform::{paths, service};
 use serde_json::json;
 
 use super::hopmeshd;
@@ -34,7 +34,7 @@ impl Command {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
         let (word, paths) = match self {
             Self::Install(place) => ("installed", install(&place.root)?),
-            Self::Uninstall(place) => ("removed", service::uninstall(&place.root)?),
+            Self::Uninstall(place) => ("removed", uninstall(context, &place.root)?),
         };
         let paths: Vec<String> = paths
             .iter()
@@ -45,6 +45,19 @@ impl Command {
             paths.iter().map(|path| format!("{word} {path}")),
         )
     }
+}
+
+/// Also opens the fences of the stopped nodes.
+fn uninstall(context: &mut Context<'_>, root: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let removed = service::uninstall(root)?;
+    if root == Path::new("/") {
+        for network in paths::networks() {
+            let arguments = ["--network", &network, "restore-host"].map(Into::into);
+            // A node that runs in the foreground refuses, and says so.
+            let _reported = hopmeshd::output(context, &arguments);
+        }
+    }
+    Ok(removed)
 }
 
 fn install(root: &Path) -> Result<Vec<PathBuf>, Failure> {

@@ -244,7 +244,7 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     let stays = is_enabled.then(|| disable(context)).transpose()?;
     if !was_up && process::effective_uid() == 0 {
         // The daemon may have been killed before it could undo its changes.
-        hopmeshd::run(context, &["restore-host"])?;
+        hopmeshd::run(context, &["restore-host", "--keep-fence"])?;
     }
 
     let down = stays.as_deref().unwrap_or("the node is down");
@@ -273,10 +273,9 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     }
 
     shares::stop_all(context);
-    if starts_at_boot(context) {
-        // Ignore the result: without a membership the service does nothing, even if it remains
-        // enabled.
-        let _result = disable(context)?;
+    // Without a membership, the service does nothing even if it remains enabled.
+    if has_service(context) && process::effective_uid() == 0 {
+        service::remove(context.network())?;
     }
     // The service's user can empty its directory, but only root can remove it. A directory that is
     // not empty is kept.

@@ -1,5 +1,7 @@
 //! `policy`: shows, tests and changes the access policy. `access` contains `can` and `tag`.
 
+pub(super) mod first;
+
 use std::fs;
 use std::io::{IsTerminal, Read, stdin};
 use std::path::{Path, PathBuf};

@@ -46,6 +46,12 @@ pub(super) struct Publish {
     /// Tell the server each caller's address in a header of the PROXY protocol, version 2
     #[arg(long)]
     proxy_protocol: bool,
+    /// With --https or --proxy-protocol, leave the server's own port open to other machines and users
+    #[arg(long)]
+    keep_port_open: bool,
+    /// Send Hopmesh-User and the other identity headers even if callers can reach the server directly
+    #[arg(long, requires = "https")]
+    identity_headers: bool,
     /// Local user who runs the server, besides root (default: the user of the first server)
     #[arg(long, value_name = "USER", value_parser = user_id)]
     user: Option<u32>,
@@ -173,6 +179,8 @@ impl Publish {
             to: self.to.map(|to| to.to_string()),
             proxy_loopback: !self.https,
             proxy_protocol: self.proxy_protocol,
+            keep_port_open: self.keep_port_open,
+            identity_headers: self.identity_headers,
             server_uid: self.user,
             https_port: self
                 .https

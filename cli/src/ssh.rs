@@ -68,14 +68,7 @@ impl Ssh {
                 account,
                 uid,
                 certificate,
-            } => {
-                let request = api::AuthorizeSshRequest {
-                    certificate,
-                    account,
-                    uid,
-                };
-                server::authorize(request, context)
-            }
+            } => server::authorize(account, uid, certificate, context),
             Self::Watch => server::watch(context),
         }
     }

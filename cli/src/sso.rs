@@ -1,5 +1,6 @@
 //! `sso`: lets people, CI jobs and pods join without an invite.
 
+mod provider;
 mod show;
 
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cmdline::{Context, Failure, input};
 
+use self::provider::Provider;
 use super::client::{self, Daemon};
 use super::{text, value};
 
@@ -26,7 +28,9 @@ pub(super) enum Sso {
         hopmesh sso set --issuer https://id.example.org --client-id hopmesh \\\n    \
         --domain example.org --group Engineering=eng\n\n\
         Register a public client with the redirect URI http://127.0.0.1:41821/login first. The \
-        command replaces all earlier settings of the provider.")]
+        network needs an access policy.\n\n\
+        Later, give only the options that change. An option that can be repeated replaces its whole \
+        list. `--clear OPTION` returns one to its default.")]
     Set(Box<Provider>),
     /// Show the provider and the workloads
     #[command(after_help = "Example:\n  hopmesh sso show")]
@@ -55,61 +59,6 @@ pub(super) enum Sso {
     #[command(subcommand)]
     Workload(Workload),
 }
-
-#[derive(Debug, Args)]
-pub(super) struct Provider {
-    /// The provider's issuer, such as https://accounts.google.com
-    #[arg(long, value_name = "URL")]
-    issuer: String,
-    /// The ID of the client that you have registered there
-    #[arg(long, value_name = "ID")]
-    client_id: String,
-    /// Permit the addresses in this domain; can be repeated
-    #[arg(long, value_name = "DOMAIN", required_unless_present = "permit_group")]
-    domain: Vec<String>,
-    /// Permit only the members of this group of the provider; can be repeated
-    #[arg(long, value_name = "THEIRS")]
-    permit_group: Vec<String>,
-    /// Put the members of a group of the provider into one of ours; can be repeated
-    #[arg(long, value_name = "THEIRS=OURS", value_parser = group_mapping)]
-    group: Vec<api::GroupMapping>,
-    /// How long a login is good (default: 90d)
-    #[arg(long, value_name = "TIME", value_parser = positive_duration)]
-    period: Option<Duration>,
-
-    /// Require a claim with this value; a final * stands for any text
-    #[arg(long, help_heading = RARE, value_name = "NAME=VALUE", value_parser = value::pair)]
-    claim: Vec<(String, String)>,
-    /// The client's secret, which every member can then read (-: stdin)
-    #[arg(long, help_heading = RARE, value_name = "FILE")]
-    client_secret_file: Option<PathBuf>,
-    /// The provider's root certificate, in place of those of the system
-    #[arg(long, help_heading = RARE, value_name = "FILE")]
-    ca: Option<PathBuf>,
-    /// Request this scope in place of the usual ones; can be repeated
-    #[arg(long, help_heading = RARE, value_name = "SCOPE")]
-    scope: Vec<String>,
-    /// The claim with the groups (default: groups)
-    #[arg(long, help_heading = RARE, value_name = "NAME")]
-    groups_claim: Option<String>,
-    /// The claim that marks a verified address (default: email_verified)
-    #[arg(long, help_heading = RARE, value_name = "NAME")]
-    verified_claim: Option<String>,
-    /// Do not make the provider ask for consent at each login
-    #[arg(long, help_heading = RARE)]
-    no_consent: bool,
-    /// How often admins ask whether an account is disabled (default: 20m)
-    #[arg(long, help_heading = RARE, value_name = "TIME", value_parser = positive_duration)]
-    check_every: Option<Duration>,
-    /// Do not check accounts; a disabled one keeps access until its login ends
-    #[arg(long, help_heading = RARE)]
-    no_checks: bool,
-    /// Admit with a code alone, although an attacker can send one to a victim
-    #[arg(long, help_heading = RARE)]
-    trust_codes: bool,
-}
-
-const RARE: &str = "Rare options";
 
 /// Let CI jobs or pods join with a token, as ephemeral members
 #[derive(Debug, Subcommand)]
@@ -183,38 +132,6 @@ impl Sso {
                 print_result(&result, &reply, context)
             }
         }
-    }
-}
-
-impl Provider {
-    fn set(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let seconds = |duration: Option<Duration>| duration.map_or(0, |it| it.as_secs());
-        let request = api::SetProviderRequest {
-            client_secret: read(self.client_secret_file.as_deref())?,
-            provider: Some(api::Provider {
-                issuer: self.issuer,
-                client_id: self.client_id,
-                ca: read_certificates(self.ca.as_deref())?,
-                scopes: self.scope,
-                skips_consent: self.no_consent,
-                domains: self.domain,
-                permitted_groups: self.permit_group,
-                claims: conditions(self.claim)?,
-                verified_claim: self.verified_claim.unwrap_or_default(),
-                groups_claim: self.groups_claim.unwrap_or_default(),
-                groups: self.group,
-                period_s: seconds(self.period),
-                check_interval_s: seconds(self.check_every),
-                skips_checks: self.no_checks,
-                trusts_codes: self.trust_codes,
-            }),
-        };
-
-        let reply = Daemon::reach(context)?.call_within(DISCOVERY_TIMEOUT, async |client| {
-            client.sso().set_provider(request).await
-        })?;
-        let result = "People now join with `hopmesh login LINK`. This link is no secret:";
-        print_with_link(result, &reply, context)
     }
 }
 
@@ -326,28 +243,8 @@ fn conditions(
     Ok(conditions)
 }
 
-/// The last `=` separates the groups, because names from LDAP contain others.
-fn group_mapping(text: &str) -> Result<api::GroupMapping, String> {
-    let pair = text
-        .rsplit_once('=')
-        .filter(|(theirs, _)| !theirs.is_empty());
-    let (theirs, ours) = pair.ok_or("expected two groups, like Engineering=eng")?;
-    Ok(api::GroupMapping {
-        provider: theirs.to_owned(),
-        network: value::label(ours)?,
-    })
-}
-
 fn waiting_login(text: &str) -> Result<(String, String), String> {
     let parts = text.split_once('/');
     let (admin, machine) = parts.ok_or("expected two parts, like nas/k7f3qzm2xw4hd6ta")?;
     Ok((value::node(admin)?, value::label(machine)?))
-}
-
-/// In the API, 0 stands for the default.
-fn positive_duration(text: &str) -> Result<Duration, String> {
-    match value::duration(text)? {
-        Duration::ZERO => Err("expected a time above zero".to_owned()),
-        duration => Ok(duration),
-    }
 }

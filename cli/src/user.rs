@@ -10,7 +10,7 @@ use serde_json::json;
 use super::client::{self, Daemon};
 use super::root_key::Lender;
 use super::text::{self, Table, Tone};
-use super::{doctor, invite, question, value};
+use super::{doctor, invite, policy, question, value};
 
 /// Add, list, suspend or remove people, who manage their own devices
 #[derive(Debug, Subcommand)]
@@ -22,8 +22,16 @@ use super::{doctor, invite, question, value};
     manage that user's devices. An admin's machine must be online for that.")]
 pub(super) enum User {
     /// Add a user, and print the invite for their first machine
-    #[command(after_help = "Example:\n  hopmesh user add ana --group ops --expires 7d")]
+    #[command(
+        after_help = "Example:\n  hopmesh user add ana --group ops --expires 7d\n\n\
+        The first user needs an access policy. The name of a removed user cannot be used again."
+    )]
     Add(Add),
+    /// Let a user from single sign-on have the SSH accounts of that name
+    #[command(after_help = "Example:\n  hopmesh user approve ana\n\n\
+        A login takes its user's name from the address. `ssh:{user}` applies only after you have \
+        approved that name, because an account such as `deploy` may be somebody else's.")]
+    Approve(Named),
     /// List the users with their groups and devices
     #[command(after_help = "Example:\n  hopmesh user list")]
     List,
@@ -121,6 +129,7 @@ impl User {
                 }
                 context.print(&reply, table(&reply.users).render(context.screen))
             }
+            Self::Approve(Named { name }) => approve(name, context),
             Self::Suspend(Named { name }) => suspend(name, context),
             Self::Resume(Named { name }) => resume(name, context),
             Self::Remove { user, yes } => remove(user.name, yes, context, err),
@@ -142,7 +151,9 @@ impl Add {
             groups: self.group,
             limit: self.limit,
         };
-        let added = daemon.call(async |client| client.users().add(request).await)?;
+        let added = policy::first::call(context, || {
+            daemon.call(async |client| client.users().add(request.clone()).await)
+        })?;
 
         let result = format!("Added the user {name}.");
         if self.no_invite {
@@ -242,6 +253,22 @@ fn with_devices(reply: &api::UserReply) -> String {
         names if names.is_empty() => format!("{}, with all invites", user.name),
         names => format!("{}, with {names} and all invites", user.name),
     }
+}
+
+fn approve(name: String, context: &mut Context<'_>) -> Result<(), Failure> {
+    let request = api::UserRequest { name };
+    let reply = client::call(context, async |client| {
+        client.users().approve(request).await
+    })?;
+
+    let api::User { name, address, .. } = reply.user.clone().unwrap_or_default();
+    let address = address.map(|it| format!(" ({it})")).unwrap_or_default();
+    let line = if reply.is_changed {
+        format!("Approved {name}{address}: `ssh:{{user}}` now grants the accounts of that name.")
+    } else {
+        format!("{name}{address} is already approved.")
+    };
+    context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
 }
 
 fn suspend(name: String, context: &mut Context<'_>) -> Result<(), Failure> {

@@ -6,7 +6,7 @@
 //! it. Then `files`, `view` or `action` answers. The pages are in `web/assets`, starting at
 //! `main.js`, and their libraries in `web/vendor`.
 //!
-//! Must never: change anything for a request that has only the cookie.
+//! Must never: show or change anything of the network for a request without the key.
 
 mod action;
 mod add_ons;

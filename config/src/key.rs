@@ -152,6 +152,11 @@ pub const KEYS: &[Key] = &[
          for none",
     ),
     key(
+        "routes",
+        "direct",
+        "at most 64 prefixes without host bits, like [\"10.1.0.0/16\"], or [] for none",
+    ),
+    key(
         "inbound",
         "allow",
         "at most 64 entries like \"published\", \"everything\", \"ping\", \"tcp/22\" or \
@@ -225,6 +230,8 @@ pub const KEYS: &[Key] = &[
     key(LIST, "server_uid", "a user ID, as `id -u NAME` prints it"),
     key(LIST, "https", "true or false"),
     key(LIST, "https_port", "a port from 1 to 65535"),
+    key(LIST, "keep_port_open", "true or false"),
+    key(LIST, "identity_headers", "true or false"),
     key(LIST, "protocol", "\"tcp\" or \"udp\""),
     key(LIST, "version", "1 to 16 letters, digits, dots and hyphens"),
     key(

@@ -33,6 +33,12 @@ pub struct Service {
     /// protocol.
     #[serde(default)]
     pub proxy_protocol: bool,
+    /// Whether the port of a server behind HTTPS or the PROXY protocol stays open.
+    #[serde(default)]
+    pub keep_port_open: bool,
+    /// Whether requests through HTTPS name their caller even if that port is not closed.
+    #[serde(default)]
+    pub identity_headers: bool,
     /// The ID of the local user who may serve the port, besides root. `None` stands for the user of
     /// the first server there.
     #[serde(default)]

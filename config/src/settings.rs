@@ -108,6 +108,10 @@ pub struct Routes {
     /// private prefixes, or none on a public member.
     #[serde(deserialize_with = "value::accept")]
     pub accept: Option<Vec<IpNet>>,
+    /// Prefixes within which approved subnets are neither accepted nor blocked, but follow the
+    /// machine's own routes.
+    #[serde(deserialize_with = "value::prefixes")]
+    pub direct: Vec<IpNet>,
 }
 
 /// `[broadcast]`: broadcast and multicast in the mesh, if an admin has switched them on.

@@ -135,10 +135,13 @@ pub(crate) fn workers<'de, D: Deserializer<'de>>(
 }
 
 pub(crate) fn accept<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Vec<IpNet>>, D::Error> {
+    prefixes(input).map(Some)
+}
+
+pub(crate) fn prefixes<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
     list(input, ..=ACCEPT_LENGTH_MAX, |prefix: &IpNet| {
         prefix.trunc() == *prefix
     })
-    .map(Some)
 }
 
 pub(crate) fn full_replication_max<'de, D: Deserializer<'de>>(input: D) -> Result<usize, D::Error> {

@@ -32,6 +32,9 @@ use crate::telemetry::{AddOns, Telemetry};
 use crate::vwires::Vwires;
 use crate::{control, rego};
 
+/// Bytes of unused stack that are erased regularly: more than any command needs.
+const ERASED_STACK_SIZE: usize = 256 << 10;
+
 /// The daemon's state on the control thread. Calls of the API act on its parts, and on the driver.
 pub(crate) struct Daemon {
     pub(crate) vwires: Vwires,
@@ -269,7 +272,7 @@ impl Daemon {
         Ok(worked?)
     }
 
-    fn review_ssh_client(&mut self, driver: &mut Driver) {
+    fn review_ssh_client(&mut self, driver: &Driver) {
         if let Some(ssh_client) = &mut self.ssh_client {
             ssh_client.review(driver);
         }
@@ -368,6 +371,8 @@ impl Extension for Daemon {
                 .record(history::read(driver, now), clock::unix_s(), now);
             // In a large network, the start and some replies need tens of megabytes for a moment.
             platform::process::release_free_memory();
+            // Signing leaves copies of keys on the stack, also of a root key that was only lent.
+            zeroize::zeroize_stack::<ERASED_STACK_SIZE>();
         }
 
         self.renaming.review(&driver.node);

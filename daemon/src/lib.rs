@@ -28,6 +28,9 @@ mod supervisor;
 mod telemetry;
 mod vwires;
 
+/// The global allocator for the program.
+pub use platform::allocator::Erasing as Allocator;
+
 use std::io::{stderr, stdout};
 use std::process::ExitCode;
 

@@ -324,6 +324,8 @@ fn freeze_company(internet: &Internet, to: &Path, facts: &mut Value) {
     run("tag company server");
     run("dns add printer A 192.168.9.20");
 
+    admin.allow_everything();
+
     // Bob has joined with an invite, and is suspended.
     let invite = run("user add bob --group sales")["invite"].take();
     desk.join(invite.as_str().expect("an invite is text"));

@@ -295,6 +295,13 @@ impl Machine {
         self.run_node(&["up", "--node-name", &self.name])
     }
 
+    /// Signs the shortest policy with which a network may have users.
+    pub fn allow_everything(&self) {
+        let rules = b"default = 'allow'\n";
+        let command = self.launch(&[], &["policy", "set", "-"], Some(rules));
+        let _ = command.done(DEADLINE).ok();
+    }
+
     /// Creates an invite.
     ///
     /// # Panics

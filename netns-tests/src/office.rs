@@ -85,6 +85,14 @@ impl Office {
 }
 
 impl Machine {
+    /// Removes the fence that a stopped node leaves, and nothing else.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn remove_fence(&self) {
+        let _ = self.shell("nft delete table inet hopmesh-home_fence");
+    }
+
     /// The host settings that a node must restore: addresses, routes, rules, nftables, and network
     /// sysctls.
     ///

@@ -61,7 +61,7 @@ pub use node::{
 pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent,
     DhtRequest, DhtState, DhtView, DialStreams, Event, ExitChoice, ExitParams, ExitState, ExitView,
-    Exposure, HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest,
+    Exposure, Fenced, HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest,
     InviteState, InviteView, Ipv6View, MachinePolicy, MeshNode, MeshView, NameReservation,
     NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
     PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView,

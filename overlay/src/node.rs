@@ -78,8 +78,8 @@ pub use naming::GuestRevocation;
 pub use naming::NameReservation;
 pub use naming::WhoIs;
 pub use naming::{
-    Consent, ExitChoice, ExitParams, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes,
-    NameStatus, PublishError, RouteRefusal, RouteState, RouteView, RouterView,
+    Consent, ExitChoice, ExitParams, ExitState, ExitView, Fenced, HostAddresses, HostNetworks,
+    HostRoutes, NameStatus, PublishError, RouteRefusal, RouteState, RouteView, RouterView,
 };
 pub use naming::{NamingCommands, NamingQueries};
 pub use open::AdmissionView;

@@ -299,7 +299,12 @@ impl Peer {
 
     /// Whether it is connected, but its packets wait for a session with an ML-KEM secret.
     pub(crate) fn awaits_secret(&self) -> bool {
-        self.is_connected() && self.is_post_quantum() != Some(true)
+        self.is_connected() && !self.may_carry_packets()
+    }
+
+    /// Whether we may send packets in the current session.
+    pub(crate) fn may_carry_packets(&self) -> bool {
+        self.is_post_quantum() == Some(true)
     }
 
     /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a

@@ -55,6 +55,12 @@ pub struct PublishedService {
     /// that sets this: without the header, callers could send their own.
     #[cbor(n(11), skip_if = "std::ops::Not::not")]
     pub sends_proxy_header: bool,
+    /// Whether the owner leaves the port of a server open that [`Self::trusts_proxy`].
+    #[cbor(n(12), skip_if = "std::ops::Not::not")]
+    pub keeps_port_open: bool,
+    /// Whether requests through HTTPS name their caller, even if the server's port is not closed.
+    #[cbor(n(13), skip_if = "std::ops::Not::not")]
+    pub sends_identity: bool,
 }
 
 impl PublishedService {
@@ -74,6 +80,12 @@ impl PublishedService {
                 .labels
                 .get(HTTPS_LABEL)
                 .is_some_and(|value| value == "true")
+    }
+
+    /// Whether its server may believe the proxy about the caller, so that others must not reach it.
+    #[must_use]
+    pub fn trusts_proxy(&self) -> bool {
+        self.is_https() || self.sends_proxy_header
     }
 
     /// The same service behind HTTPS on `port`. Without a target, requests go to its former port on

@@ -245,6 +245,9 @@ pub struct Routes {
     pub network: Vec<IpNet>,
     /// Whether we are an exit, which accepts packets to the internet and sends packets from there.
     pub is_exit: ByFamily<bool>,
+    /// Whether an address is a neighbour of this machine, and so is not on the internet. Empty if
+    /// we are not an exit.
+    pub(crate) surroundings: RouteTable<bool>,
     /// Exit budgets of the peers that may use us as an exit, by position. Empty if we are not an
     /// exit or have no rate limit.
     pub(crate) shares: Vec<Option<ExitShare>>,
@@ -288,7 +291,9 @@ impl Routes {
     /// Whether an address is on the internet and we are an exit for its family.
     #[inline]
     pub(crate) fn is_exit_traffic(&self, address: IpAddr) -> bool {
-        self.is_exit.of(address) && self.is_outside(address)
+        self.is_exit.of(address)
+            && self.is_outside(address)
+            && self.surroundings.lookup(address) != Some(true)
     }
 
     /// The exit budgets of the peer at a position; `None` if it has no limit.

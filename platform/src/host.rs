@@ -4,6 +4,7 @@
 //! To support another system, implement [`Host`]. `linux/reconciler.rs` is the model.
 
 mod dns;
+mod fence;
 mod journal;
 #[cfg(test)]
 mod plain_journal;
@@ -13,6 +14,7 @@ pub use dns::{
     ContainerDns, PortRedirect, ResolverPlan, ResolverSettings, SHORT_NAMES_LABEL, Zone,
     zone_of_search_domain,
 };
+pub use fence::{ClosedPort, Ending, Fence};
 pub(crate) use journal::JournalFile;
 pub use journal::{Journal, JournalError, OpenJournal};
 #[cfg(test)]
@@ -64,18 +66,25 @@ pub trait Host: Send + Sync {
         None
     }
 
-    /// Undoes the applied state when the node ends, and logs failures. With `is_restart`, packets
-    /// for the mesh are still dropped afterwards.
-    async fn undo(&mut self, is_restart: bool, journal: &dyn Journal);
+    /// Undoes the applied state when the node ends, and logs failures.
+    async fn undo(&mut self, ending: Ending, journal: &dyn Journal);
 
     /// Like [`Host::undo`], for the changes that a killed node left in the journal. Returns a name,
     /// such as "resolver configuration", or an error for each part that had changes. Changes that
     /// cannot be undone stay in the journal.
-    async fn recover(
-        &mut self,
-        is_restart: bool,
-        journal: &dyn Journal,
-    ) -> Vec<Result<&'static str>>;
+    async fn recover(&mut self, ending: Ending, journal: &dyn Journal)
+    -> Vec<Result<&'static str>>;
+
+    /// Sets the [`Fence`] of the last run again after a reboot, on a system that has one.
+    async fn close_fence(&mut self, _: &dyn Journal) -> Result<()> {
+        Ok(())
+    }
+
+    /// Opens the fence of a network, whichever process has set it. Returns whether there was one.
+    /// Needs no journal, because the state directory may be gone.
+    async fn open_fence(&mut self, _network: &str, _: Option<&dyn Journal>) -> Result<bool> {
+        Ok(false)
+    }
 
     /// Closes a kill switch after a reboot, before there is a node. One that is still in place
     /// keeps its exceptions. Needs no journal, because the state directory may be damaged.
@@ -108,6 +117,8 @@ pub struct HostStatus {
     pub refused_routes: Vec<IpNet>,
     /// Whether [`Routing::port_redirects`] and [`Routing::service_redirects`] are in effect.
     pub redirects_ports: bool,
+    /// Whether [`Fence::closed_ports`] are closed.
+    pub closes_ports: bool,
     /// Whether the firewall keeps musl's queries for mesh names from other servers.
     pub confines_names: bool,
     /// Whether the machine's resolver sends us all queries, because it cannot choose a server by

@@ -52,6 +52,7 @@
 
 // These modules are the same on every system. They use the selected modules below.
 pub mod advice;
+pub mod allocator;
 pub mod clock;
 pub mod connections;
 pub mod device;

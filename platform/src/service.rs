@@ -21,6 +21,17 @@ pub fn host(main: fn() -> u8) -> u8 {
     }
 }
 
+/// Undoes [`start`] and [`disable`], because this machine has left `network`.
+///
+/// # Errors
+/// A sentence with a solution.
+pub fn remove(network: &str) -> anyhow::Result<()> {
+    cfg_select! {
+        target_os = "linux" => { crate::system::service::remove(network) }
+        _ => { if is_enabled(network) { disable(network) } else { Ok(()) } }
+    }
+}
+
 /// Checks the programs before the machine is enrolled for a service that [`start`] would refuse.
 ///
 /// # Errors

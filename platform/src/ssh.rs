@@ -7,7 +7,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
-pub use crate::extras::ssh::{Session, Sessions, configure_client, disable, enable, home, server};
+pub use crate::extras::ssh::{
+    Session, Sessions, account_kind, configure_client, disable, enable, home, server,
+};
 use crate::host::Zone;
 
 /// Matches every host and account without a quote or a backslash, which must not reach the shell.
@@ -29,6 +31,17 @@ pub struct Server {
     pub authority: String,
     /// The file with a public key of sshd.
     pub host_key: PathBuf,
+}
+
+/// What an account on a server is meant for. A login by identity gets no more than that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccountKind {
+    /// It has a shell, with which its user could forward connections anyway.
+    Shell,
+    /// sshd runs one program for every login: a shell such as `git-shell`, or a `ForceCommand`.
+    Program,
+    /// Its keys have forced commands, as with Gitea or borg. A certificate would bypass them.
+    ForcedCommands,
 }
 
 /// Whether an account belongs to the system, and not to a person.

@@ -362,10 +362,10 @@ impl Table {
         let names_user =
             selectors().any(|it| matches!(it, Selector::User(_) | Selector::SameOwner));
         let remark = match (&machine.owner, &machine.tags[..]) {
-            (Some(Owner { user, groups }), _) if names_group && groups.is_empty() => {
+            (Some(Owner { user, groups, .. }), _) if names_group && groups.is_empty() => {
                 format!("{user} is in no group")
             }
-            (Some(Owner { user, groups }), _) if names_group => {
+            (Some(Owner { user, groups, .. }), _) if names_group => {
                 format!("the groups of {user}: {}", list(groups, ", "))
             }
             (_, []) if names_tag => "it has no tags".to_owned(),

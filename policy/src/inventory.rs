@@ -158,7 +158,7 @@ impl Inventory {
         // In a selector, `None` stands for any name.
         let mut selectors = vec![Selector::Everyone];
         selectors.extend(machine.tags.iter().cloned().map(Selector::Tag));
-        if let Some(Owner { user, groups }) = &machine.owner {
+        if let Some(Owner { user, groups, .. }) = &machine.owner {
             selectors.push(Selector::SameOwner);
             selectors.extend([None, Some(user.clone())].map(Selector::User));
             selectors.extend(groups.iter().cloned().map(Selector::Group));

@@ -94,7 +94,13 @@ impl Rules {
     /// Whether members may use a machine as their exit.
     #[must_use]
     pub fn allows_exit(&self, machine: &NodeId) -> bool {
-        !self.requires_approval || self.approved_exits.contains(&machine.to_string())
+        !self.requires_approval || self.approves_exit(machine)
+    }
+
+    /// Whether an admin has approved a machine as an exit.
+    #[must_use]
+    pub fn approves_exit(&self, machine: &NodeId) -> bool {
+        self.approved_exits.contains(&machine.to_string())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::document::Section;
 use crate::limits::ACCOUNT_LENGTH_MAX;
 use crate::selector::{Destination, Selector};
 use crate::table::{Origin, Row};
-use crate::{Explanation, Machine, Ports, Table};
+use crate::{Document, Explanation, Machine, Ports, Table};
 
 /// The beginning of an account in a rule or a question.
 pub const PREFIX: &str = "ssh:";
@@ -39,7 +39,7 @@ pub struct Login {
 pub enum Account {
     /// The one with this name.
     Named(String),
-    /// The one with the name of the source's user.
+    /// The one with the name of the source's user, if an admin has chosen or approved that name.
     Own,
     /// All.
     Any,
@@ -126,6 +126,12 @@ impl Account {
     }
 }
 
+/// Whether a machine's user has a name from a login. A server's account of that name may be
+/// somebody else's, such as `deploy` or `ubuntu`.
+fn lacks_approval(client: &Machine) -> bool {
+    client.owner.as_ref().is_some_and(|it| !it.is_approved)
+}
+
 impl Caller {
     /// A rule that depends on the source's user applies only to that user's own account.
     fn of(from: &Selector, to: &Selector, account: &Account) -> Self {
@@ -148,6 +154,19 @@ impl Caller {
     }
 }
 
+impl Document {
+    /// Whether a rule grants an account.
+    #[must_use]
+    pub fn grants_logins(&self) -> bool {
+        self.granted_accounts().next().is_some()
+    }
+
+    fn granted_accounts(&self) -> impl Iterator<Item = &Account> {
+        let destinations = self.rules().flat_map(|rule| &rule.to);
+        destinations.filter_map(|it| it.account.as_ref())
+    }
+}
+
 impl Table {
     /// Adds the rows for the accounts in a rule.
     pub(crate) fn add_logins(&mut self, rule: &Section) {
@@ -161,7 +180,9 @@ impl Table {
                 let caller = Caller::of(from, &to.selector, account);
                 let may_log_in = |at: &usize| {
                     let machine = &self.inventory.machines[*at];
-                    !machine.is_provisional && (caller != Caller::Owner || machine.owner.is_some())
+                    !machine.is_provisional
+                        && (caller != Caller::Owner || machine.owner.is_some())
+                        && !(*account == Account::Own && lacks_approval(machine))
                 };
                 let matching = self.nodes_among(self.matching(from)).into_iter();
                 let of_caller = clients.entry(caller).or_default();
@@ -210,6 +231,28 @@ impl Table {
         rows.filter_map(|row| Some((row.login.as_ref()?, &row.origin)))
     }
 
+    /// Whether a node may log in on any other one.
+    #[must_use]
+    pub fn grants_login_to(&self, client: NodeId) -> bool {
+        let Some(from) = self.position_of(client) else {
+            return false;
+        };
+        let is_login = |row: usize| self.rows[row].login.is_some();
+        let mut servers = (0..self.inventory.machines.len()).filter(|to| *to != from);
+        self.as_source[from].iter().any(is_login)
+            && servers.any(|to| self.permits(from, to).next().is_some())
+    }
+
+    /// Whether a rule's `ssh:{user}` would mean this account, once an admin approves the user.
+    fn awaits_approval(&self, client: &Machine, wanted: &Account) -> bool {
+        lacks_approval(client)
+            && Account::Own.covers(wanted, client)
+            && self
+                .document
+                .granted_accounts()
+                .any(|it| *it == Account::Own)
+    }
+
     /// Decides about a login from one node on another.
     ///
     /// # Errors
@@ -231,6 +274,8 @@ impl Table {
             Ok(())
         } else if callers.contains(&Caller::Owner) {
             Err(LoginDenial::NotOwner)
+        } else if self.awaits_approval(client, &wanted) {
+            Err(LoginDenial::NotApproved)
         } else {
             Err(LoginDenial::NoRule)
         }
@@ -295,8 +340,7 @@ impl Table {
     /// Equal rows do not mean equal logins: `ssh:{user}` grants `ssh:ana` to Ana alone. So each user
     /// whose name occurs as an account gets samples of her own, and all others share theirs.
     fn login_pairs(&self, from: &[usize], to: &[usize], asked: &Account) -> Vec<(usize, usize)> {
-        let in_rules = self.document.rules().flat_map(|rule| &rule.to);
-        let accounts = in_rules.filter_map(|it| it.account.as_ref()).chain([asked]);
+        let accounts = self.document.granted_accounts().chain([asked]);
         let accounts: BTreeSet<&Account> = accounts.collect();
 
         let mut by_user = BTreeMap::<Option<&Name>, Vec<usize>>::new();
@@ -332,6 +376,10 @@ impl Table {
                 let why = "no admin has confirmed this provisional member yet";
                 (why.to_owned(), None, None)
             }
+            None if self.awaits_approval(&self.inventory.machines[from], account) => {
+                let why = format!("{} needs a user whom an admin has approved", Account::Own);
+                (why, None, None)
+            }
             None => ("no rule grants this account".to_owned(), None, None),
         };
 
@@ -365,4 +413,6 @@ pub enum LoginDenial {
     NoRule,
     /// A rule grants it to the client's user, but another local account asks.
     NotOwner,
+    /// The account has the name of the client's user, whom no admin has approved.
+    NotApproved,
 }

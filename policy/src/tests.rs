@@ -69,11 +69,13 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
 }
 
 fn owner(word: &str) -> Option<Owner> {
-    let names = word.strip_prefix('~')?.split(',');
+    // A final `?` marks a user whom no admin has approved.
+    let names = word.strip_prefix('~')?.trim_end_matches('?').split(',');
     let mut names = names.map(|name| name.parse().unwrap());
     Some(Owner {
         user: names.next()?,
         groups: names.collect(),
+        is_approved: !word.ends_with('?'),
     })
 }
 

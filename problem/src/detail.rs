@@ -159,6 +159,10 @@ pub enum Loss {
     Guard,
     /// Keeping packets for the mesh away from other VPNs.
     Confinement,
+    /// Blocking the subnets that the machine does not accept.
+    Fence,
+    /// Closing the ports of the applications behind HTTPS.
+    ClosedPorts,
     /// The redirects of DNS and of published ports.
     Redirects,
     /// Mesh names for programs with musl.

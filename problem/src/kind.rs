@@ -242,7 +242,7 @@ pub enum Problem {
     /// An approved subnet contains public addresses.
     PublicRouteRejected { prefix: String, accept: Vec<String> },
     /// A subnet around this machine is routed through the mesh, and no router answers.
-    LocalSubnetUnreachable { prefix: String, accept: Vec<String> },
+    LocalSubnetUnreachable { prefix: String, direct: Vec<String> },
     /// This machine uses a part of the network's range otherwise. `uses` has words for each use.
     RangeInOtherUse {
         range: String,

@@ -294,6 +294,10 @@ pub(crate) fn lost(loss: &Loss) -> String {
     let text = match loss {
         Loss::Guard => "Neighbours can reach services at this machine's mesh addresses",
         Loss::Confinement => "Another VPN could take packets for the mesh",
+        Loss::Fence => "Packets for subnets that this machine does not accept leave unencrypted",
+        Loss::ClosedPorts => {
+            "Applications behind HTTPS can be reached directly, and get no identity headers"
+        }
         Loss::Redirects => {
             "The DNS server occupies port 53, and servers on 127.0.0.1 are not proxied until a \
              restart"

@@ -26,10 +26,6 @@ pub enum RoleReason {
     NearestRouter { prefix: String },
     /// It may take over a subnet from the router in use.
     StandbyRouter { prefix: String, current: String },
-    /// It also carries a narrower subnet, whose own routers do not answer.
-    CoveringRouter { prefix: String },
-    /// It is a router of a subnet that goes to the router of a wider one, because it does not answer.
-    CoveredRouter { prefix: String, current: String },
 }
 
 impl fmt::Display for RoleReason {
@@ -54,13 +50,6 @@ impl fmt::Display for RoleReason {
             Self::StandbyRouter { prefix, current } => {
                 write!(f, "a standby router for {prefix}; traffic goes through {current}")
             }
-            Self::CoveringRouter { prefix } => {
-                write!(f, "also the router for {prefix}, whose own router does not answer")
-            }
-            Self::CoveredRouter { prefix, current } => write!(
-                f,
-                "does not answer, so {prefix} goes through {current}, which has a wider route"
-            ),
         }
     }
 }

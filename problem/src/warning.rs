@@ -67,8 +67,8 @@ pub enum Warning {
     ServerNotProxied { loopback: Option<String> },
     /// Nothing listens on the port behind an HTTPS service.
     ApplicationAbsent { port: u16 },
-    /// Callers can reach an application without HTTPS: at `address`, or everywhere if that is absent.
-    HttpsCanBeBypassed { port: u16, address: Option<String> },
+    /// An application behind HTTPS gets no identity headers, because callers can reach it directly.
+    NoIdentityHeaders,
     /// An application leaves its port on 127.0.0.1 to other local users.
     ApplicationOnlyOnIpv6 { port: u16 },
     /// An HTTPS service has no certificate yet.
@@ -207,22 +207,9 @@ impl fmt::Display for Warning {
                 f,
                 "Nothing listens on 127.0.0.1:{port} yet. The name resolves when a server does."
             ),
-            Self::HttpsCanBeBypassed {
-                port,
-                address: None,
-            } => write!(
-                f,
-                "The application listens on all addresses, so callers can bypass HTTPS at port \
-                 {port}, and forge the header Hopmesh-Caller. Make it listen only on 127.0.0.1."
-            ),
-            Self::HttpsCanBeBypassed {
-                port,
-                address: Some(ip),
-            } => write!(
-                f,
-                "Port {port} is also open at {ip}, so callers can bypass HTTPS, and forge the \
-                 header Hopmesh-Caller. Make the application listen only on 127.0.0.1, and \
-                 unpublish other services with that port."
+            Self::NoIdentityHeaders => f.write_str(
+                "The application gets no identity headers, such as Hopmesh-User, because this node \
+                 does not close its port. If nobody else can reach it, add --identity-headers.",
             ),
             Self::ApplicationOnlyOnIpv6 { port } => write!(
                 f,

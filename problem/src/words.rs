@@ -429,9 +429,12 @@ impl Problem {
             .remedy("Run `hopmesh exit use MACHINE`, or `hopmesh exit use none`."),
             Self::NoExit => error(
                 "The kill switch blocks this machine's internet traffic, because the network has \
-                 no exit.",
+                 no exit that an admin runs or has approved.",
             )
-            .remedy("Run `hopmesh exit offer` on another machine, or `hopmesh exit use none`."),
+            .remedy(
+                "Run `hopmesh exit offer` on another machine and `hopmesh exit approve MACHINE` on \
+                 an admin's, or run `hopmesh exit use none`.",
+            ),
             Self::SplitDomainsUnseen => error(
                 "The domains in `exit use` have no effect, because this machine's programs do not \
                  use the node's DNS server.",
@@ -476,23 +479,21 @@ impl Problem {
                 let setting = accept_setting(accept);
                 warning(format!(
                     "The route to {prefix} is rejected, because it contains public addresses. \
-                     Packets to it do not use the mesh."
+                     Packets to it are blocked."
                 ))
                 .remedy(format!(
-                    "To accept it, set {setting} and run `hopmesh reload`."
+                    "To accept it, set {setting} and run `hopmesh reload`. To reach it without the \
+                     mesh, unencrypted, add it to `routes.direct` instead."
                 ))
             }
-            Self::LocalSubnetUnreachable { prefix, accept } => {
-                let setting = accept_setting(accept);
-                error(format!(
-                    "This machine's local network overlaps with the subnet {prefix}, which it \
-                     reaches through the mesh, but no router for it answers."
-                ))
-                .remedy(format!(
-                    "Start the router. To use the machine's own routes instead, unencrypted, set \
-                     {setting} and run `hopmesh reload`."
-                ))
-            }
+            Self::LocalSubnetUnreachable { prefix, direct } => error(format!(
+                "This machine's local network overlaps with the subnet {prefix}. The rest of that \
+                 subnet is unreachable, because no router answers or this machine does not accept it."
+            ))
+            .remedy(format!(
+                "Check `hopmesh route list`. To use the machine's own routes instead, unencrypted, \
+                 set `routes.direct = {direct:?}` and run `hopmesh reload`."
+            )),
             Self::RangeInOtherUse {
                 range,
                 uses,

@@ -230,7 +230,7 @@ impl Services {
     }
 
     /// Whether a name is reserved against this node: the node has no delegation for it, and it is
-    /// reserved for other hosts, or the target of an alias without an owner.
+    /// reserved for other hosts, or the policy uses it and it has no owner yet.
     pub fn excludes<'b>(
         &self,
         name: &Name,
@@ -240,7 +240,7 @@ impl Services {
         let is_reserved = match self.reserved(name, &credentials) {
             Some(reserved) => !reserved.hosts.contains(node),
             None => {
-                self.reservations.alias_targets.contains(name)
+                self.reservations.in_rules.contains(name)
                     && self.attested(name, &credentials).is_none()
                     && credentials(node).is_none_or(|claims| !claims.roles.admin)
             }
@@ -383,12 +383,9 @@ impl Ownership<'_> {
 /// of programs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reservations {
-    /// The service names in the policy. Each stays with its attested owner, even while the owner
-    /// has no claim.
+    /// The service names in the policy, and the targets of aliases. Only an admin gives one an owner.
+    /// It then stays with that attested owner, even while the owner has no claim.
     pub in_rules: BTreeSet<Name>,
-    /// The names to which the admins' aliases lead. Only an admin gives them an owner. They are in
-    /// `in_rules` too.
-    pub alias_targets: BTreeSet<Name>,
     /// Whether the policy is missing or unreadable, so that `in_rules` is incomplete.
     pub lacks_policy: bool,
     /// The names that programs have reserved for some hosts, and those of DNS records.

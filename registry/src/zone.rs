@@ -44,6 +44,8 @@ pub struct Zone {
     pub guest_addresses: BTreeMap<IpAddr, Name>,
     /// The users of members and guests, by the IPv6 mesh addresses of these.
     pub owners: Arc<BTreeMap<Ipv6Addr, Owner>>,
+    /// The members whose names, and whose services' names, their users choose.
+    pub user_devices: Arc<BTreeSet<NodeId>>,
     /// The part of the key space whose services are complete. Other services are present only if
     /// they were looked up.
     pub known: Shard,
@@ -140,6 +142,7 @@ impl Zone {
             addresses: Arc::default(),
             guest_addresses: BTreeMap::new(),
             owners: Arc::default(),
+            user_devices: Arc::default(),
             known: Shard::WHOLE,
         }
     }
@@ -156,6 +159,20 @@ impl Zone {
             return None;
         }
         self.nodes.get(current)
+    }
+
+    /// Whether a user may have chosen a name: it is that of a guest, of a user's device, or of a
+    /// service that such a device owns without a delegation. An admin stands behind all others.
+    #[must_use]
+    pub fn is_chosen_by_user(&self, name: &Name) -> bool {
+        match (self.node(name), self.services.get(name)) {
+            (Some(member), _) => self.user_devices.contains(&member.node),
+            (None, Some(service)) => {
+                service.basis != OwnershipBasis::Delegated
+                    && self.user_devices.contains(&service.owner)
+            }
+            (None, None) => self.guests.contains_key(name),
+        }
     }
 
     /// The name of any member with an address in this range, or else of any such guest.

@@ -29,8 +29,8 @@ pub(crate) enum ShortNames {
 #[derive(Debug)]
 pub(super) struct Question {
     pub(super) name: Name,
-    /// Whether the name may be relative to the zone.
-    pub(super) is_short: bool,
+    /// `None` unless the name may be relative to the zone.
+    pub(super) short_names: Option<ShortNames>,
     pub(super) reply: oneshot::Sender<Resolved>,
 }
 
@@ -66,7 +66,7 @@ impl Resolver {
             .jobs
             .send(Job::Resolve(Question {
                 name,
-                is_short,
+                short_names: is_short.then_some(short_names),
                 reply,
             }))
             .await

@@ -79,6 +79,7 @@ use overlay::fastpath::Backlog;
 use platform::clock;
 use platform::device::Device;
 use platform::firewall::Needs;
+use platform::host::Ending;
 use platform::underlay::Underlay;
 use tokio::sync::mpsc::channel;
 
@@ -258,6 +259,7 @@ impl Driver {
 
     /// Configures the machine, and tells the Node how it is connected.
     async fn set_up(&mut self) -> Result<()> {
+        self.services.expect(&self.node, &self.settings.service);
         self.host
             .start(&*self.underlay, &mut self.node, self.files.directory())
             .await?;
@@ -422,7 +424,8 @@ impl Driver {
                 .handle_service_redirects(self.services.proxy().redirects());
             self.host
                 .handle_closed_bridges(self.firewall.closed_bridges());
-            self.host.handle_servers(self.services.server_ports());
+            self.host
+                .handle_servers(self.services.server_ports(), self.services.closed_ports());
             self.files.save_port_owners(self.services.owners());
             match self
                 .host
@@ -438,6 +441,8 @@ impl Driver {
         }
         self.snapshots.serve_new_zone();
         self.services.set_can_redirect(self.host.redirects_ports());
+        self.services
+            .handle_closed_ports(&mut self.node, self.host.closed_ports());
     }
 
     fn firewall_needs(&self) -> Needs {
@@ -494,12 +499,12 @@ impl Driver {
         self.apply_host().await;
 
         self.reach.close().await;
-        self.host
-            .stop(
-                matches!(shutdown, Shutdown::Restart | Shutdown::NewKeys),
-                self.files.directory(),
-            )
-            .await;
+        let ending = match shutdown {
+            Shutdown::Restart | Shutdown::NewKeys => Ending::Restart,
+            Shutdown::Down => Ending::Stop,
+            Shutdown::Leave => Ending::Release,
+        };
+        self.host.stop(ending, self.files.directory()).await;
         if shutdown == Shutdown::Leave {
             self.host.leave(self.files.directory()).await;
         }

@@ -3,6 +3,7 @@
 mod certificates;
 mod declaration;
 mod error;
+mod following;
 mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use overlay::{
     HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone,
 };
 use platform::clock;
-use platform::host::ServerPort;
+use platform::host::{ClosedPort, ServerPort};
 use platform::listeners::user_name;
 use platform::underlay::Bridge;
 use problem::Problem;
@@ -26,7 +27,7 @@ use wire::service::Version;
 use self::declaration::parse_declared;
 use self::error::cannot_proxy;
 use crate::error::{CallError, CallErrorKind};
-use crate::health::{Checker, Listener, Listeners, Verdict};
+use crate::health::{Checker, Listeners, Verdict};
 use crate::net::Network;
 use crate::proxy::{
     CertificateFiles, Identity, SavedOwners, ServiceProxy, UpstreamDialer, identity,
@@ -65,12 +66,16 @@ pub struct Services {
     configured: BTreeSet<Identity>,
     /// Declared services that could not be published, with the reason. They are retried.
     failed: Vec<(config::Service, Problem)>,
+    /// The declared services, until they are published at the start.
+    expected: Vec<PublishedService>,
     /// The mesh addresses of this machine.
     addresses: Vec<IpAddr>,
     /// The mesh addresses of our guests, by name.
     guests: BTreeMap<String, Vec<IpAddr>>,
     /// Whether the node is on its own stack.
     is_on_stack: bool,
+    /// The ports that the host has closed; `None` if it cannot close any.
+    closed: Option<Vec<ClosedPort>>,
 }
 
 impl Services {
@@ -91,9 +96,11 @@ impl Services {
             dns_entries: Arc::default(),
             configured: BTreeSet::new(),
             failed: vec![],
+            expected: vec![],
             addresses: vec![],
             guests: BTreeMap::new(),
             is_on_stack,
+            closed: None,
         }
     }
 
@@ -109,6 +116,16 @@ impl Services {
         sharing_nodes: &[String],
         server_uid: Option<u32>,
     ) -> Result<(), CallError> {
+        if self.closed.is_some()
+            && let Some(other) = self.listeners.opened_by(&definition)
+        {
+            let message = format!(
+                "this would open the port of {}, whose callers could then pass for others: add \
+                 --keep-port-open if you want that",
+                other.name
+            );
+            return Err(CallError::new(CallErrorKind::Precondition, message));
+        }
         self.offer(
             node,
             definition.clone(),
@@ -220,6 +237,19 @@ impl Services {
         self.listeners.saved_owners()
     }
 
+    /// Notes the services that [`Self::start`] will serve, so that the host's first rules keep their
+    /// ports closed.
+    pub(super) fn expect(&mut self, node: &Node, declared: &[config::Service]) {
+        let parsed = declared.iter().filter_map(|it| parse_declared(it).ok());
+        self.expected = parsed.map(|(definition, _)| definition).collect();
+        self.keep_listeners(node);
+    }
+
+    fn keep_listeners(&mut self, node: &Node) {
+        let published = node.naming().published_services();
+        self.listeners.keep(published.chain(&self.expected));
+    }
+
     /// Publishes the declared services, in addition to those that were published before the
     /// restart. The Node does not save declared services, and withdraws those of the last run that
     /// are not declared again.
@@ -230,6 +260,7 @@ impl Services {
         settings: &config::Settings,
     ) {
         self.addresses = addresses;
+        self.expected.clear();
         self.set_certificate_files(&settings.https.certificates);
         let saved = node
             .naming()
@@ -517,77 +548,13 @@ impl Services {
     /// Updates proxies and health checks after services, addresses or certificates have changed.
     pub(super) fn refresh(&mut self, node: &mut Node) {
         self.refresh_certificates(node);
-        self.listeners.keep(node.naming().published_services());
+        self.keep_listeners(node);
         // Before `start`, the declared services are still missing.
         if !self.addresses.is_empty() {
             self.listeners.release_ports();
         }
         self.listeners.scan(&self.addresses, &self.proxy);
         self.apply_listeners(node);
-    }
-
-    /// Adapts proxies, health checks and records to where the servers listen. A service is
-    /// unhealthy while its proxy is not listening. Without a health check, a listening proxy is
-    /// enough to be healthy.
-    fn apply_listeners(&mut self, node: &mut Node) {
-        let adapted = self.adapted(node);
-        // Services with the same server share one proxy.
-        let mut ports = BTreeSet::new();
-        let with_target = adapted.iter().filter(|ours| ours.target.is_some());
-        let proxied = with_target
-            .filter(|ours| !ours.proxies_loopback || ports.insert((ours.protocol, ours.port)));
-        self.proxy.keep(proxied, &self.addresses);
-        self.proxy
-            .keep_http_redirects(self.listeners.is_http_free(), &self.addresses);
-        self.refresh_health_checks(node);
-
-        let listeners: Vec<_> = node
-            .naming()
-            .published_services()
-            .map(|ours| self.listeners.of(ours))
-            .collect();
-        for (ours, listener) in adapted.iter().zip(listeners) {
-            let version = ours.version.as_ref();
-            let is_reachable = self.is_reachable(ours);
-            if !is_reachable || ours.health == HealthCheck::None {
-                node.naming_mut()
-                    .handle_health(&ours.name, version, is_reachable, clock::now());
-            }
-
-            node.naming_mut().handle_ipv4_only_server(
-                &ours.name,
-                version,
-                listener == Some(Listener::Ipv4Only) && ours.target.is_none(),
-                clock::now(),
-            );
-        }
-    }
-
-    /// Our services with the targets and health checks that they need now.
-    fn adapted(&self, node: &Node) -> Vec<PublishedService> {
-        node.naming()
-            .published_services()
-            .map(|ours| self.listeners.adapt(ours))
-            .collect()
-    }
-
-    fn is_reachable(&self, adapted: &PublishedService) -> bool {
-        let is_served = adapted.target.is_none() || self.proxy.serves(adapted);
-        is_served && self.listeners.taken_from(adapted).is_none()
-    }
-
-    fn refresh_health_checks(&mut self, node: &Node) {
-        // Before `start`, a check would fail for lack of an address.
-        if self.addresses.is_empty() {
-            return;
-        }
-        let adapted = self.adapted(node);
-        self.health.keep(adapted.iter(), |ours| {
-            ours.guest()
-                .and_then(|guest| self.guests.get(guest))
-                .unwrap_or(&self.addresses)
-                .clone()
-        });
     }
 }
 

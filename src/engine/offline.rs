@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use platform::host::Host;
+use platform::host::{Ending, Host};
 use platform::system_host;
 use wire::Invite;
 
@@ -52,26 +52,29 @@ pub async fn leave(state_dir: &Path, force: bool) -> Result<(), CallError> {
     .await
 }
 
-/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If
-/// the node is about to start again (`is_restart`), packets for the mesh are still dropped until
-/// then.
+/// Undoes the changes that a killed node left on this machine, except for those that `ending`
+/// keeps. Returns whether there were any.
 ///
 /// # Errors
 /// If the node is running, or a change cannot be undone.
-pub async fn restore_host(state_dir: &Path, is_restart: bool) -> Result<bool, CallError> {
+pub async fn restore_host(state_dir: &Path, ending: Ending) -> Result<bool, CallError> {
     with_host(state_dir, async |host| {
-        host::restore_host(host, state_dir, is_restart).await
+        host::restore_host(host, state_dir, ending).await
     })
     .await
 }
 
-/// Closes the kill switch if an exit is chosen. Returns whether one is.
+/// Closes the fence, and the kill switch if an exit is chosen. Returns whether one is.
 ///
 /// # Errors
 /// If the node is running, or the kill switch cannot be closed.
 pub async fn close_exit(state_dir: &Path) -> Result<bool, CallError> {
     with_host(state_dir, async |host| {
-        host::close_exit(host, state_dir).await
+        let closed = host::close_exit(host, state_dir).await;
+        if let Err(error) = host::close_fence(host, state_dir).await {
+            tracing::warn!("{error:#}");
+        }
+        closed
     })
     .await
 }

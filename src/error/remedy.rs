@@ -99,6 +99,10 @@ fn for_command(error: &CommandError) -> Option<String> {
              `hopmesh policy set FILE`"
         }
         CommandError::NameInPolicy(name) => &format!("`hopmesh rename MACHINE {name}`"),
+        CommandError::ServiceNotDelegated(service, machine) => &format!(
+            "choose it or another machine with `hopmesh delegate {machine} {service}`, then repeat \
+             the change"
+        ),
         CommandError::FormerNameInPolicy(..) => {
             "change that with `hopmesh policy edit` or `hopmesh dns forward` first"
         }
@@ -122,6 +126,14 @@ fn for_user(error: &CommandError) -> Option<String> {
         CommandError::NoSuchUser(_) => "`hopmesh user list` lists them",
         CommandError::UserExists(user) => {
             &format!("`hopmesh invite --user {user}` prints another invite")
+        }
+        CommandError::FormerUser(_) => "choose another name",
+        CommandError::UserNotApproved(user) => {
+            &format!("if it should, an admin runs `hopmesh user approve {user}`")
+        }
+        CommandError::PolicyNeeded => {
+            "sign one with `hopmesh policy edit` or `hopmesh policy set FILE`; the line default = \
+             \"allow\" is enough to permit that"
         }
         CommandError::UserSuspended(user) => &format!("`hopmesh user resume {user}` ends that"),
         CommandError::OwnerBlocked(_) => {

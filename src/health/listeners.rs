@@ -4,6 +4,8 @@
 //! The kernel's list of sockets shows this without a connection, which a server would log, and it
 //! also works for UDP.
 
+mod closed_ports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Instant;
@@ -39,14 +41,16 @@ pub(crate) enum Listener {
 #[derive(Debug)]
 pub(crate) struct Listeners {
     found: BTreeMap<Port, Listener>,
-    /// The ports of the published servers on this machine, and whether each expects a PROXY header.
-    servers: BTreeMap<Port, bool>,
+    /// The ports of the published servers on this machine.
+    servers: BTreeSet<Port>,
     /// Our services. Whether the target of one is on this machine can change at any time.
     services: Vec<PublishedService>,
     local_targets: LocalTargets,
     owners: Owners,
     /// The ports whose clients an intruder would get, with the user IDs of all intruders.
     taken: BTreeMap<Port, BTreeSet<u32>>,
+    /// See [`platform::host::ClosedPort::other_servers`].
+    other_servers: BTreeMap<Port, Vec<IpAddr>>,
     scans: Scans,
     /// Whether the node is on its own stack, so that members reach no server without the proxy.
     is_on_stack: bool,
@@ -60,11 +64,12 @@ impl Listeners {
     pub(crate) fn new(is_on_stack: bool, owners: Owners) -> Self {
         Self {
             found: BTreeMap::new(),
-            servers: BTreeMap::new(),
+            servers: BTreeSet::new(),
             services: vec![],
             local_targets: LocalTargets::new(),
             owners,
             taken: BTreeMap::new(),
+            other_servers: BTreeMap::new(),
             scans: Scans::new(),
             is_on_stack,
             can_list: true,
@@ -87,12 +92,8 @@ impl Listeners {
     }
 
     fn find_servers(&mut self) {
-        self.servers.clear();
-        for ours in &self.services {
-            if let Some(port) = self.server_port(ours) {
-                *self.servers.entry(port).or_default() |= ours.sends_proxy_header;
-            }
-        }
+        let ports = self.services.iter().filter_map(|it| self.server_port(it));
+        self.servers = ports.collect();
     }
 
     /// The ports that can have an owner. Any target may turn out to be on this machine.
@@ -100,7 +101,7 @@ impl Listeners {
         let of_target =
             |ours: &PublishedService| Some((ours.protocol, ours.target.as_ref()?.port()));
         let targets = self.services.iter().filter_map(of_target);
-        targets.chain(self.servers.keys().copied()).collect()
+        targets.chain(self.servers.iter().copied()).collect()
     }
 
     /// See [`Owners::assign`].
@@ -131,12 +132,12 @@ impl Listeners {
     /// Reads the sockets of this machine, whose mesh addresses are `own`. Returns whether a
     /// listener, or the user at a port, has changed.
     pub(crate) fn scan(&mut self, own: &[IpAddr], proxy: &ServiceProxy) -> bool {
-        let before = (self.found.clone(), self.server_ports(), self.is_http_free);
+        let before = self.findings();
         self.local_targets = proxy.local_targets();
         self.find_servers();
         let ports: BTreeSet<Port> = self
             .servers
-            .keys()
+            .iter()
             .chain(self.found.keys())
             .copied()
             .collect();
@@ -144,22 +145,32 @@ impl Listeners {
 
         self.scans.begin(&ports);
         self.taken.clear();
+        self.other_servers.clear();
         for protocol in protocols {
             let mut sockets = self.list(protocol);
-            sockets.retain(|socket| {
+            sockets.retain(|socket| !proxy.occupies(protocol, socket.address));
+            let (sockets, others): (Vec<_>, Vec<_>) = sockets.into_iter().partition(|socket| {
                 let mut targets = self.local_targets.values().flatten();
-                let gets_clients = classify(&[socket.address.ip()], own) != Listener::Absent
-                    || targets.any(|target| *target == socket.address);
-                gets_clients && !proxy.occupies(protocol, socket.address)
+                classify(&[socket.address.ip()], own) != Listener::Absent
+                    || targets.any(|target| *target == socket.address)
             });
             for &port in ports.range((protocol, 0)..=(protocol, u16::MAX)) {
-                let at_port = sockets.iter().filter(|it| it.address.port() == port.1);
-                self.review(port, at_port.copied().collect(), own, proxy);
+                let at_port = |all: &[ServerSocket]| {
+                    Vec::from_iter(all.iter().filter(|it| it.address.port() == port.1).copied())
+                };
+                self.review(port, at_port(&sockets), own, proxy);
+                self.note_other_servers(port, &at_port(&sockets), &at_port(&others));
             }
         }
         proxy.set_taken(self.taken.keys().copied().collect());
         self.is_http_free = self.finds_http_free(own);
-        (self.found.clone(), self.server_ports(), self.is_http_free) != before
+        self.findings() != before
+    }
+
+    /// The results of the latest scan.
+    fn findings(&self) -> impl PartialEq + use<> {
+        let ports = (self.server_ports(), self.closed_ports());
+        (self.found.clone(), ports, self.is_http_free)
     }
 
     fn finds_http_free(&mut self, own: &[IpAddr]) -> bool {
@@ -250,7 +261,7 @@ impl Listeners {
     /// The ports that the host must keep for their users.
     pub(crate) fn server_ports(&self) -> Vec<ServerPort> {
         let mut ports = vec![];
-        for (port, believes_header) in &self.servers {
+        for port in &self.servers {
             // A port without an owner stays open to all users, because any may start its server.
             if self.owners.owner(*port).is_some() {
                 ports.push(ServerPort {
@@ -258,7 +269,6 @@ impl Listeners {
                     port: port.1,
                     users: self.owners.users(*port).into_iter().collect(),
                     is_taken: self.taken.contains_key(port),
-                    believes_header: *believes_header,
                 });
             }
         }

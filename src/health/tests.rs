@@ -31,6 +31,8 @@ pub(super) fn published(name: &str, port: u16, health: &str) -> PublishedService
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

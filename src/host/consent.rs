@@ -133,6 +133,7 @@ pub(super) fn host_networks(reached: Reached, network: &NetworkId) -> HostNetwor
         name_servers: servers.collect(),
         local_addresses,
         mesh_addresses,
+        direct: vec![],
     }
 }
 

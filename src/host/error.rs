@@ -38,7 +38,10 @@ pub enum RequestError {
     )]
     DomainsNeedDns,
     /// The owner wants the fastest exit, but there is none.
-    #[error("no other machine is a usable exit: `hopmesh exit list` shows their states")]
+    #[error(
+        "no other machine is a usable exit that an admin runs or has approved: name one from \
+         `hopmesh exit list`, or ask an admin to run `hopmesh exit approve MACHINE`"
+    )]
     NoExits,
     /// A machine that uses an exit cannot be one.
     #[error("this machine uses an exit itself: run `hopmesh exit use none` first")]

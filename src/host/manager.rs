@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use ipnet::IpNet;
 use overlay::{HostAddresses, HostRoutes, Node};
 use platform::clock;
-use platform::host::{Host, HostError, ServerPort, ServiceRedirect};
+use platform::host::{ClosedPort, Ending, Host, HostError, ServerPort, ServiceRedirect};
 use platform::underlay::{Bridge, Underlay};
 use tokio::sync::{mpsc, oneshot};
 use wire::record::AdvertisedRoute;
@@ -73,13 +73,12 @@ pub struct HostManager {
     /// Whether the Node was told that IPv6 is switched off on this machine.
     is_ipv4_only: bool,
     redirects_ports: bool,
+    closes_ports: bool,
     /// The footprint that was last saved.
     footprint: state::Footprint,
     /// The routes that this machine advertises.
     pub offers: Offers,
-    /// Subnet routes of other members are accepted within these prefixes, if the configuration sets
-    /// any.
-    accept: Option<Vec<IpNet>>,
+    settings: config::Routes,
     exit_change: Option<ExitChange>,
     /// The exit whose servers get our DNS queries.
     dns_exit: Option<NodeId>,
@@ -128,9 +127,10 @@ impl HostManager {
             has_new_dns_entries: true,
             is_ipv4_only: false,
             redirects_ports: false,
+            closes_ports: false,
             footprint: state::Footprint::default(),
             offers: Offers(offers),
-            accept: settings.routes.accept.clone(),
+            settings: settings.routes.clone(),
             exit_change: None,
             dns_exit: None,
             route_requests: mpsc::channel(ROUTE_REQUESTS_MAX),
@@ -203,15 +203,19 @@ impl HostManager {
             networks.routed.extend(invited_prefixes(directory.path()));
         }
 
+        networks.direct.clone_from(&self.settings.direct);
         node.naming_mut()
-            .handle_host_networks(networks, self.accept.clone());
+            .handle_host_networks(networks, self.settings.accept.clone());
         self.has_new_addresses = true;
     }
 
     /// Whether [`Self::refresh_networks`] is needed at regular intervals: changes of name servers
     /// and of routes via a gateway are not reported.
     pub(crate) fn polls_networks(&self, node: &Node) -> bool {
-        node.claims().roles.is_public() || self.desired.exit.allows_lan()
+        let wanted = &self.desired.routes.wanted;
+        let blocked = [&wanted.blocked, &wanted.essential, &wanted.unaccepted];
+        let is_blocking = blocked.iter().any(|prefixes| !prefixes.is_empty());
+        node.claims().roles.is_public() || self.desired.exit.allows_lan() || is_blocking
     }
 
     /// Saves the zone and the subnets of this network, if they have changed.
@@ -255,9 +259,17 @@ impl HostManager {
         }
     }
 
-    pub(crate) fn handle_servers(&mut self, servers: Vec<ServerPort>) {
-        self.is_outdated |= servers != self.desired.routes.servers;
-        self.desired.routes.servers = servers;
+    pub(crate) fn handle_servers(&mut self, servers: Vec<ServerPort>, closed: Vec<ClosedPort>) {
+        let routes = &mut self.desired.routes;
+        self.is_outdated |= servers != routes.servers || closed != routes.closed_ports;
+        routes.servers = servers;
+        routes.closed_ports = closed;
+    }
+
+    /// The ports that the host has closed; `None` if it cannot close any, as without nftables.
+    pub(crate) fn closed_ports(&self) -> Option<&[ClosedPort]> {
+        self.closes_ports
+            .then_some(&self.desired.routes.closed_ports)
     }
 
     /// Whether the host has redirected ports as requested. It cannot without nftables.
@@ -319,7 +331,7 @@ impl HostManager {
 
     /// Takes effect with the next [`Self::refresh_networks`].
     pub(crate) fn handle_route_settings(&mut self, settings: &config::Routes) {
-        self.accept.clone_from(&settings.accept);
+        self.settings = settings.clone();
     }
 
     /// Adds or removes the routes for broadcast and multicast.
@@ -418,16 +430,19 @@ impl HostManager {
         }
     }
 
-    /// Undoes the changes to the machine, except for the kill switch. With `is_restart`, packets
-    /// for the mesh are still dropped afterwards.
-    pub(crate) async fn stop(&mut self, is_restart: bool, directory: &StateDirectory) {
+    /// Undoes the changes to the machine, except for the kill switch and those that `ending` keeps.
+    pub(crate) async fn stop(&mut self, ending: Ending, directory: &StateDirectory) {
         // The DNS server must not outlive the rules that keep other networks away from it.
         self.stop_names(directory).await;
-        self.host.undo(is_restart, directory).await;
+        self.host.undo(ending, directory).await;
     }
 
-    /// Opens the kill switch, because this machine is no longer a member.
+    /// Opens the fence and the kill switch, because this machine is no longer a member.
     pub(crate) async fn leave(&mut self, directory: &StateDirectory) {
+        let network = &self.desired.routes.network;
+        if let Err(error) = self.host.open_fence(network, Some(directory)).await {
+            tracing::error!("{error}");
+        }
         if self.desired.exit.is_closed()
             && let Err(error) = self.desired.exit.open(&mut *self.host, directory).await
         {

@@ -27,6 +27,6 @@ pub(crate) use manager::{HostOutput, HostParams};
 pub use name_service::NameServiceView;
 pub(crate) use name_service::NameSources;
 pub(crate) use offline::{GuardedHost, give_up_system, recover, release};
-pub(crate) use offline::{close_exit, open_exit, restore_host};
+pub(crate) use offline::{close_exit, close_fence, open_exit, restore_host};
 pub use routes::Offers;
 pub use split::Split;

@@ -295,6 +295,7 @@ impl NameService {
             ]
             .concat(),
             is_everything: self.resolves_all_names || self.entries.is_everything,
+            yields_to_tls: !self.forwarding.uses_exit() && !self.entries.is_everything,
             search: server.search.clone(),
         })
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::bail;
 use platform::advice::privileged;
-use platform::host::{Host, HostState};
+use platform::host::{Ending, Host, HostState};
 use platform::paths::{DEFAULT_NETWORK, Paths};
 use platform::underlay::Underlay;
 
@@ -48,21 +48,23 @@ impl GuardedHost {
     }
 }
 
-/// Undoes the changes that a killed node left on this machine. Returns whether there were any. If
-/// the node is about to start again (`is_restart`), packets for the mesh are still dropped until
-/// then.
+/// Undoes the changes that a killed node left on this machine, except for those that `ending`
+/// keeps. Returns whether there were any.
 ///
 /// # Errors
 /// When the node is running, or a change cannot be undone.
 pub(crate) async fn restore_host(
     host: &mut dyn Host,
     state_dir: &Path,
-    is_restart: bool,
+    ending: Ending,
 ) -> anyhow::Result<bool> {
-    let Some(directory) = take_over(state_dir)? else {
-        return Ok(false);
-    };
-    undo_changes(host, &directory, is_restart).await
+    match take_over(state_dir)? {
+        Some(directory) => undo_changes(host, &directory, ending).await,
+        None if ending == Ending::Release => {
+            host.open_fence(network_by_path(state_dir), None).await
+        }
+        None => Ok(false),
+    }
 }
 
 /// Opens the kill switch, so that traffic leaves as it did before an exit was chosen. Returns
@@ -113,10 +115,21 @@ pub(crate) async fn close_exit(host: &mut dyn Host, state_dir: &Path) -> anyhow:
     Ok(exit.is_closed())
 }
 
+/// Sets the fence of the last run again.
+///
+/// # Errors
+/// When the node is running, or the fence cannot be set.
+pub(crate) async fn close_fence(host: &mut dyn Host, state_dir: &Path) -> anyhow::Result<()> {
+    match take_over(state_dir)? {
+        Some(directory) => host.close_fence(&directory).await,
+        None => Ok(()),
+    }
+}
+
 /// Undoes the changes of a killed node before the next one starts. A failure is no reason not to
 /// start.
 pub(crate) async fn recover(host: &mut dyn Host, directory: &StateDirectory) {
-    for outcome in host.recover(true, directory).await {
+    for outcome in host.recover(Ending::Restart, directory).await {
         match outcome {
             Ok(part) => tracing::info!("restored the host's {part} after the last run"),
             Err(error) => tracing::warn!("{error}"),
@@ -126,7 +139,7 @@ pub(crate) async fn recover(host: &mut dyn Host, directory: &StateDirectory) {
 
 /// Undoes all changes and opens the kill switch, because the machine leaves the network.
 pub(crate) async fn release(host: &mut dyn Host, directory: &StateDirectory) -> anyhow::Result<()> {
-    undo_changes(host, directory, false).await?;
+    undo_changes(host, directory, Ending::Release).await?;
     if may_be_chosen(directory.path()) {
         load_exit(directory).open(host, directory).await?;
     }
@@ -152,7 +165,7 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
         ));
     }
 
-    undo_changes(&mut *host, directory, false)
+    undo_changes(&mut *host, directory, Ending::Release)
         .await
         .map_err(|error| {
             CallError::precondition(
@@ -171,14 +184,14 @@ pub(crate) async fn give_up_system(directory: &StateDirectory) -> anyhow::Result
 async fn undo_changes(
     host: &mut dyn Host,
     directory: &StateDirectory,
-    is_restart: bool,
+    ending: Ending,
 ) -> anyhow::Result<bool> {
-    let restored: Result<Vec<_>, _> = host
-        .recover(is_restart, directory)
-        .await
-        .into_iter()
-        .collect();
-    Ok(!restored?.is_empty())
+    let restored: Result<Vec<_>, _> = host.recover(ending, directory).await.into_iter().collect();
+    let had_fence = ending == Ending::Release
+        && host
+            .open_fence(&network_of(directory), Some(directory))
+            .await?;
+    Ok(!restored?.is_empty() || had_fence)
 }
 
 /// Opens a state directory, unless it is empty: that would create a lock file in it.
@@ -196,11 +209,12 @@ fn take_over(state_dir: &Path) -> Result<Option<StateDirectory>, StoreError> {
 }
 
 fn load_exit(directory: &StateDirectory) -> Exit {
+    Exit::load(directory, &network_of(directory))
+}
+
+fn network_of(directory: &StateDirectory) -> String {
     let name = state::load_network_name(directory);
-    Exit::load(
-        directory,
-        name.as_deref().unwrap_or(network_by_path(directory.path())),
-    )
+    name.unwrap_or_else(|| network_by_path(directory.path()).to_owned())
 }
 
 /// The network of a state directory whose files cannot be read.

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use overlay::{HostRoutes, Node};
 use platform::clock;
 use platform::host::{
-    ContainerDns, ExitScope, PortRedirect, Routing, ServerPort, ServiceRedirect, Table,
-    table_number,
+    ClosedPort, ContainerDns, ExitScope, Fence, PortRedirect, Routing, ServerPort, ServiceRedirect,
+    Table, table_number,
 };
 use platform::underlay::Bridge;
 use wire::NetworkId;
@@ -122,7 +122,7 @@ impl Offers {
 /// The inputs of the machine's routing.
 #[derive(Default)]
 pub(super) struct Routes {
-    network: String,
+    pub(super) network: String,
     table_number: u32,
     /// The node's UDP port.
     port: u16,
@@ -137,6 +137,7 @@ pub(super) struct Routes {
     pub(super) dns_clients: Vec<IpNet>,
     pub(super) service_redirects: Vec<ServiceRedirect>,
     pub(super) servers: Vec<ServerPort>,
+    pub(super) closed_ports: Vec<ClosedPort>,
     pub(super) bridges: Vec<Bridge>,
 }
 
@@ -160,9 +161,24 @@ impl Routes {
         }
         Routing {
             network: self.network.clone(),
+            fence: Fence {
+                network: self.network.clone(),
+                ranges: wanted.fenced.ranges.clone(),
+                subnets: wanted.fenced.subnets.clone(),
+                name_servers: wanted.fenced.name_servers.clone(),
+                closed_ports: self.closed_ports.clone(),
+            },
+            unaccepted: wanted.unaccepted.clone(),
             table_number: self.table_number,
             table,
-            confined: [&wanted.mesh[..], &wanted.taken, &wanted.blocked].concat(),
+            confined: [
+                &wanted.mesh[..],
+                &wanted.taken,
+                &wanted.blocked,
+                &wanted.essential,
+            ]
+            .concat(),
+            essential: wanted.essential.clone(),
             nearby: wanted.nearby.clone(),
             served: wanted.served.clone(),
             underlay_port: routes_outside_mesh.then_some(self.port),

@@ -110,9 +110,10 @@ impl Error {
             CallErrorKind::InvalidArgument => Self::InvalidInput(message),
             CallErrorKind::NotFound => Self::NotFound(message),
             CallErrorKind::Exists => Self::InUse(message),
-            CallErrorKind::Denied | CallErrorKind::Precondition | CallErrorKind::NeedsRootKey => {
-                Self::Denied(message)
-            }
+            CallErrorKind::Denied
+            | CallErrorKind::Precondition
+            | CallErrorKind::NeedsRootKey
+            | CallErrorKind::NeedsPolicy => Self::Denied(message),
             CallErrorKind::Timeout => io::Error::new(io::ErrorKind::TimedOut, message).into(),
             CallErrorKind::Exhausted | CallErrorKind::Internal => io::Error::other(message).into(),
         }

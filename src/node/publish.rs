@@ -79,6 +79,8 @@ impl Service {
             proxies_loopback: false,
             has_https_guard: false,
             sends_proxy_header: false,
+            keeps_port_open: false,
+            sends_identity: false,
         })
     }
 }

@@ -2,6 +2,7 @@
 //! share.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use overlay::Target;
@@ -38,6 +39,8 @@ pub(super) enum Destination {
 pub(super) struct Upstream {
     pub(super) protocol: Protocol,
     destination: Destination,
+    /// Whether requests through HTTPS get identity headers.
+    pub(super) names_callers: AtomicBool,
     pub(super) permits: ConnectionLimit,
     pub(super) counters: Mutex<Counters>,
     pub(super) common: Arc<Common>,
@@ -52,6 +55,7 @@ impl Upstream {
         Self {
             protocol,
             destination,
+            names_callers: AtomicBool::new(false),
             permits,
             counters: Mutex::default(),
             common,

@@ -50,6 +50,7 @@ mod upstream;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -313,6 +314,8 @@ impl ServiceProxy {
             .running
             .get_mut(&identity)
             .expect("the entry was inserted above if it was missing");
+        let names_callers = &proxied.upstream.names_callers;
+        names_callers.store(published.sends_identity, Relaxed);
         if !is_running {
             // A server on this machine needs its protection before the first client.
             let (dialer, target) = (self.common.dialer.clone(), target.clone());

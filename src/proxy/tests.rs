@@ -63,6 +63,8 @@ fn service(name: &str, protocol: Protocol, port: u16, target: impl ToString) -> 
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

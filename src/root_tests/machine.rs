@@ -212,6 +212,7 @@ pub(crate) fn plan(index: u32, servers: &[&str]) -> ResolverPlan {
         servers,
         zones,
         is_everything: false,
+        yields_to_tls: false,
         search: None,
     }
 }

@@ -69,6 +69,33 @@ fn assert_as_found(theirs: &Server) {
 
 #[test]
 #[ignore = "needs root"]
+fn a_split_tunnel_leaves_other_names_to_dns_over_tls() {
+    alone(&["systemd-resolved"], |netlink| async move {
+        let (_bus, _resolved, _theirs) = start().await;
+        let tun = join_mesh(&netlink).await;
+        let (mut resolver, state) = (detect().await, state());
+        for (mode, yields_to_tls, takes_all) in [
+            ("no", true, true),
+            ("yes", true, false),
+            ("opportunistic", true, false),
+            ("yes", false, true),
+        ] {
+            run("resolvectl", &format!("dnsovertls eth0 {mode}"));
+            let plan = ResolverPlan {
+                is_everything: true,
+                yields_to_tls,
+                ..plan(tun.index(), &[OURS])
+            };
+            resolver.apply(&plan, &state).await.unwrap();
+            let domains = run("resolvectl", &format!("domain {INTERFACE}"));
+            let has_root = domains.split_whitespace().any(|domain| domain == "~.");
+            assert_eq!(has_root, takes_all, "{mode}: {domains}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
 fn only_mesh_names_are_sent_to_our_server() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, theirs) = start().await;

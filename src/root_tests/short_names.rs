@@ -25,8 +25,8 @@ use crate::dns::world;
 const LOOPBACK: &str = "127.77.0.1";
 const NAS: &str = "10.77.0.3";
 
-/// The DNS server of the local network, which has `printer.lan`, the bare name `desktop`, and
-/// `www.example.org`.
+/// The DNS server of the local network, which has `printer.lan`, `nas.lan`, `wiki.lan`, the bare
+/// names `desktop` and `nas`, and `www.example.org`.
 struct Lan(Child);
 
 impl Lan {
@@ -51,7 +51,7 @@ impl Lan {
             &format!("--listen-address={THEIRS}"),
         ]);
         dnsmasq.arg(format!(
-            "--host-record=printer.lan,desktop,www.example.org,{THEIR_ANSWER}"
+            "--host-record=printer.lan,nas.lan,wiki.lan,desktop,nas,www.example.org,{THEIR_ANSWER}"
         ));
         let lan = Self(dnsmasq.spawn().unwrap());
         let deadline = Instant::now() + PATIENCE;
@@ -84,10 +84,11 @@ struct Network {
 }
 
 impl Network {
-    /// The test network with a hostile service `com`.
+    /// The test network with a hostile service `com`. `printer` is a user's device.
     async fn home(index: u32) -> Self {
         let mut zone = world::home();
         world::add_service(&mut zone, "com", [world::instance("nas", 80)]);
+        zone.user_devices = Arc::new([wire::NodeId([4; 32])].into());
         Self::start(zone, plan(index, &[OURS, LOOPBACK])).await
     }
 
@@ -160,6 +161,7 @@ fn assert_resolves(name: &str, address: &str) {
 fn assert_short_names() {
     assert_resolves("nas", NAS);
     assert_resolves("wiki", "10.77.0.2");
+    assert_resolves("nas.lan", THEIR_ANSWER);
     assert_resolves("printer", THEIR_ANSWER);
     assert_resolves("printer.home.internal", "10.77.0.4");
     assert_resolves("www.example.org", THEIR_ANSWER);
@@ -177,8 +179,8 @@ async fn check(index: u32, lan: Lan) {
     let network = Network::home(index).await;
     await_answer("www.example.org", THEIR_ANSWER);
     assert!(
-        resolv_conf().contains(" short-names.home.internal\n"),
-        "ours must be last: {}",
+        resolv_conf().contains("search short-names.home.internal"),
+        "ours must be first: {}",
         resolv_conf()
     );
     assert_short_names();
@@ -202,33 +204,19 @@ fn work_with_a_plain_file() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_bare_local_name_wins_on_a_host_without_a_search_domain() {
+fn a_bare_local_name_wins_over_a_users_device_on_a_host_without_a_search_domain() {
     alone(&[], |netlink| async move {
         build_programs();
         put_resolv_conf(&format!("search .\nnameserver {THEIRS}\n"));
         let tun = join_mesh(&netlink).await;
         let _lan = Lan::start();
         let mut zone = world::home();
-        world::add_service(&mut zone, "desktop", [world::instance("nas", 22)]);
+        world::add_node(&mut zone, "desktop", 7);
+        zone.user_devices = Arc::new([wire::NodeId([7; 32])].into());
         let network = Network::start(zone, plan(tun.index(), &[OURS, LOOPBACK])).await;
         assert_eq!(run("/run/glibc", "desktop"), THEIR_ANSWER);
-        assert_resolves("desktop.home.internal", NAS);
+        assert_resolves("desktop.home.internal", "10.77.0.7");
         assert_resolves("nas", NAS);
-        network.stop().await;
-    });
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_failure_of_the_local_server_is_hidden_only_for_addresses() {
-    alone(&[], |netlink| async move {
-        put_resolv_conf(&format!("search lan\nnameserver {THEIRS}\n"));
-        let tun = join_mesh(&netlink).await;
-        let network = Network::home(tun.index()).await;
-        for (kind, code) in [("A", "NXDOMAIN"), ("MX", "SERVFAIL")] {
-            let response = run("dig", &format!("+time=20 @{LOOPBACK} nas.lan {kind}"));
-            assert!(response.contains(code), "{response}");
-        }
         network.stop().await;
     });
 }
@@ -308,8 +296,7 @@ fn work_with_network_manager_without_dnsmasq() {
     });
 }
 
-/// A restart of systemd-resolved or a change of a link can give its links' domains either order for
-/// a moment.
+/// A restart of systemd-resolved or a change of a link can give its links' domains either order.
 #[test]
 #[ignore = "needs root"]
 fn work_with_systemd_resolved_in_any_order() {
@@ -325,12 +312,13 @@ fn work_with_systemd_resolved_in_any_order() {
         run("resolvectl", "default-route eth0 true");
         let tun = join_mesh(&netlink).await;
         let network = Network::home(tun.index()).await;
-        assert_short_names();
         for order in [
             "lan short-names.home.internal",
             "short-names.home.internal lan",
         ] {
-            put_resolv_conf(&format!("nameserver 127.0.0.53\nsearch {order}\n"));
+            let generated = format!("nameserver 127.0.0.53\nsearch {order}\n");
+            fs::write("/etc/resolv.conf", generated).unwrap();
+            network.resolver.order_search_domains(&network.state).await;
             assert_short_names();
         }
         // The NSS module makes this call, which searches all links at once.
@@ -340,15 +328,8 @@ fn work_with_systemd_resolved_in_any_order() {
                 &format!("query -4 --cache=no --legend=no {name}"),
             )
         };
-        assert!(query("printer").contains(THEIR_ANSWER) && query("nas").contains(NAS));
+        assert!(query("printer").contains(THEIR_ANSWER) && query("laptop").contains(OURS));
 
-        link_resolv_conf(STUB);
-        fs::write(
-            "/etc/resolv.conf",
-            "nameserver 127.0.0.53\nsearch lan short-names.home.internal\n",
-        )
-        .unwrap();
-        network.resolver.order_search_domains(&network.state).await;
         let _silent = lan.silence();
         assert!(query("server").contains("10.77.0.2"));
         assert_resolves("laptop", OURS);

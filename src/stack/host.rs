@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use anyhow::Result;
 use ipnet::IpNet;
 use platform::host::{
-    Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait, everything,
+    Ending, Host, HostError, HostState, HostStatus, Journal, KillSwitch, Routing, async_trait,
+    everything,
 };
 use wire::record::AdvertisedRoute;
 
@@ -166,9 +167,9 @@ impl Host for Stack {
         }
     }
 
-    async fn undo(&mut self, _: bool, _: &dyn Journal) {}
+    async fn undo(&mut self, _: Ending, _: &dyn Journal) {}
 
-    async fn recover(&mut self, _: bool, _: &dyn Journal) -> Vec<Result<&'static str>> {
+    async fn recover(&mut self, _: Ending, _: &dyn Journal) -> Vec<Result<&'static str>> {
         vec![]
     }
 

@@ -85,13 +85,12 @@ impl Dial {
         let Some(proxy) = proxy else {
             return connect_any(self.addresses().await, &self.uplinks).await;
         };
-        let to_proxy =
-            async { connect_any(self.resolve(&proxy.url.server).await, &self.uplinks).await };
-        let Ok(Ok(mut stream)) = timeout(PROXY_TIMEOUT, to_proxy).await else {
-            return Err(CloseReason::NoProxy);
+        let to_proxy = || async {
+            let connecting =
+                async { connect_any(self.resolve(&proxy.url.server).await, &self.uplinks).await };
+            timeout(PROXY_TIMEOUT, connecting).await.ok()?.ok()
         };
-        proxy.tunnel(&mut stream, &self.to.server()).await?;
-        Ok(stream)
+        proxy.tunnel(to_proxy, &self.to.server()).await
     }
 
     async fn addresses(&self) -> Vec<SocketAddr> {

@@ -21,13 +21,13 @@ pub async fn stream(bytes: &[u8]) -> bool {
     assert!(asked.is_err(), "recorded bytes must not answer a new key");
 
     let proxy = Proxy {
-        url: "http://proxy.example:3128"
+        url: "http://ann:secret@proxy.example:3128"
             .parse()
             .expect("the URL is valid"),
         exceptions: String::new(),
     };
     let has_tunnel = proxy
-        .tunnel(&mut connection(), &server.server())
+        .tunnel(|| async { Some(connection()) }, &server.server())
         .await
         .is_ok();
 

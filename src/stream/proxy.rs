@@ -1,7 +1,10 @@
 //! Tunnels through an HTTP proxy (CONNECT, RFC 9110 section 9.3.6).
 //!
 //! The proxy resolves the server's name, because networks with a proxy often have no DNS for
-//! outside names. **Must never** put the password into a log or an error.
+//! outside names.
+//!
+//! **Must never** put the password into a log or an error, or send it before a proxy has asked for
+//! it: in another network, the proxy's name or address can lead to any server.
 
 use std::net::IpAddr;
 
@@ -37,52 +40,73 @@ impl Proxy {
                 .any(|exception| covers(exception, server))
     }
 
-    /// Asks the proxy at the other end of `stream` for a tunnel to `server`.
-    pub(super) async fn tunnel<S>(
+    /// Asks the proxy for a tunnel to `server`. If it demands a password, calls `connect` again,
+    /// because many proxies close the connection after a refusal.
+    pub(super) async fn tunnel<S, F>(
         &self,
-        stream: &mut S,
+        connect: impl Fn() -> F,
         server: &HostPort,
-    ) -> Result<(), CloseReason>
+    ) -> Result<S, CloseReason>
     where
         S: AsyncRead + AsyncWrite + Unpin,
+        F: Future<Output = Option<S>>,
     {
-        stream
-            .write_all(self.request(server).as_bytes())
-            .await
-            .map_err(|_| CloseReason::NoProxy)?;
-        let head = read_head(stream, b"HTTP/1.").await.ok().flatten();
-        match head
-            .and_then(|(head, _)| status(&head))
-            .ok_or(CloseReason::NoProxy)?
-        {
-            200..300 => Ok(()),
-            // tinyproxy answers a wrong password with 401.
-            status @ (401 | 407) => Err(CloseReason::ProxyPassword(status)),
-            status @ 400..500 => Err(CloseReason::ProxyForbids(status)),
-            status => Err(CloseReason::ProxyFails(status)),
-        }
-    }
+        let mut credentials = None;
+        loop {
+            let mut stream = connect().await.ok_or(CloseReason::NoProxy)?;
+            let head = exchange(&mut stream, &request(server, credentials)).await;
+            let head = head.ok_or(CloseReason::NoProxy)?;
 
-    fn request(&self, server: &HostPort) -> String {
-        let mut request = format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n");
-        if let Some(credentials) = &self.url.credentials {
-            // RFC 7617.
-            let credentials: Vec<u8> = percent_decode_str(credentials).collect();
-            request += &format!(
-                "Proxy-Authorization: Basic {}\r\n",
-                BASE64.encode(&credentials)
-            );
+            let is_withheld = credentials.is_none() && self.url.credentials.is_some();
+            match status(&head).ok_or(CloseReason::NoProxy)? {
+                200..300 => return Ok(stream),
+                407 if is_withheld && offers_basic(&head) => {
+                    credentials = self.url.credentials.as_deref();
+                }
+                // tinyproxy answers a wrong password with 401.
+                status @ (401 | 407) => return Err(CloseReason::ProxyPassword(status)),
+                status @ 400..500 => return Err(CloseReason::ProxyForbids(status)),
+                status => return Err(CloseReason::ProxyFails(status)),
+            }
         }
-        request + "\r\n"
     }
 }
 
-fn status(head: &[u8]) -> Option<u16> {
-    String::from_utf8_lossy(head)
-        .split_ascii_whitespace()
-        .nth(1)?
-        .parse()
-        .ok()
+/// Sends a request, and returns the head of the response.
+async fn exchange<S>(stream: &mut S, request: &str) -> Option<String>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    stream.write_all(request.as_bytes()).await.ok()?;
+    let (head, _) = read_head(stream, b"HTTP/1.").await.ok()??;
+    Some(String::from_utf8_lossy(&head).into_owned())
+}
+
+fn request(server: &HostPort, credentials: Option<&str>) -> String {
+    let mut request = format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n");
+    if let Some(credentials) = credentials {
+        // RFC 7617.
+        let credentials: Vec<u8> = percent_decode_str(credentials).collect();
+        request += &format!(
+            "Proxy-Authorization: Basic {}\r\n",
+            BASE64.encode(&credentials)
+        );
+    }
+    request + "\r\n"
+}
+
+fn status(head: &str) -> Option<u16> {
+    head.split_ascii_whitespace().nth(1)?.parse().ok()
+}
+
+/// Whether a response has a challenge for the scheme Basic (RFC 9110 section 11.7.1).
+fn offers_basic(head: &str) -> bool {
+    let head = head.to_ascii_lowercase();
+    let values = head
+        .lines()
+        .filter_map(|line| line.strip_prefix("proxy-authenticate:"));
+    let mut challenges = values.flat_map(|value| value.split(','));
+    challenges.any(|it| it.split_ascii_whitespace().next() == Some("basic"))
 }
 
 /// Whether an entry of `NO_PROXY` covers a server. A domain also covers the names below it.
@@ -107,6 +131,10 @@ fn covers(exception: &str, server: &HostPort) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     fn proxy(url: &str, exceptions: &str) -> Proxy {
@@ -140,13 +168,46 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_request_has_the_name_and_the_decoded_password() {
-        let request = proxy("http://Aladdin:open%20sesame@proxy", "")
-            .request(&"a.example:443".parse().unwrap());
-        let expected = "CONNECT a.example:443 HTTP/1.1\r\nHost: a.example:443\r\n\
-            Proxy-Authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==\r\n\r\n";
-        assert_eq!(request, expected);
+    /// The outcome with a server that always gives one response, and the requests that it has got.
+    async fn ask(response: &str) -> (Result<(), CloseReason>, Vec<String>) {
+        let accepted = RefCell::new(vec![]);
+        let connect = || async {
+            let (ours, mut theirs) = tokio::io::duplex(1024);
+            theirs.write_all(response.as_bytes()).await.unwrap();
+            accepted.borrow_mut().push(theirs);
+            Some(ours)
+        };
+        let proxy = proxy("http://Aladdin:open%20sesame@proxy", "");
+        let server = "a.example:443".parse().unwrap();
+        let outcome = proxy.tunnel(connect, &server).await.map(drop);
+
+        let mut requests = vec![];
+        for mut stream in accepted.take() {
+            let mut request = String::new();
+            stream.read_to_string(&mut request).await.unwrap();
+            requests.push(request);
+        }
+        (outcome, requests)
+    }
+
+    #[tokio::test]
+    async fn only_a_proxy_that_asks_for_the_password_gets_it() {
+        let start = "CONNECT a.example:443 HTTP/1.1\r\nHost: a.example:443\r\n";
+        let anonymous = format!("{start}\r\n");
+        for response in [
+            "HTTP/1.1 200 OK\r\n\r\n",
+            "HTTP/1.1 302 Found\r\nLocation: http://portal.example\r\n\r\n",
+            "HTTP/1.1 401 Who?\r\nWWW-Authenticate: Basic realm=\"router\"\r\n\r\n",
+            "HTTP/1.1 407 Who?\r\nProxy-Authenticate: Negotiate\r\n\r\n",
+        ] {
+            assert_eq!(ask(response).await.1, [anonymous.as_str()], "{response}");
+        }
+
+        let challenge = "HTTP/1.1 407 Who?\r\nProxy-Authenticate: NTLM, Basic realm=\"a\"\r\n\r\n";
+        let named =
+            format!("{start}Proxy-Authorization: Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==\r\n\r\n");
+        let refused = Err(CloseReason::ProxyPassword(407));
+        assert_eq!(ask(challenge).await, (refused, vec![anonymous, named]));
     }
 
     #[tokio::test]
@@ -165,14 +226,7 @@ mod tests {
             ("HTTP/1.1 x\r\n\r\n", Err(CloseReason::NoProxy)),
             ("SSH-2.0-x\r\n", Err(CloseReason::NoProxy)),
         ] {
-            let (mut ours, mut theirs) = tokio::io::duplex(1024);
-            theirs.write_all(response.as_bytes()).await.unwrap();
-            let server = "a.example:443".parse().unwrap();
-            assert_eq!(
-                proxy("proxy", "").tunnel(&mut ours, &server).await,
-                outcome,
-                "{response}"
-            );
+            assert_eq!(ask(response).await.0, outcome, "{response}");
         }
     }
 }

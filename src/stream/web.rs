@@ -31,9 +31,14 @@ impl WebConnector {
 }
 
 async fn tunnel(proxy: &Proxy, server: &HostPort) -> io::Result<TcpStream> {
-    let mut stream = timeout(PROXY_TIMEOUT, connect(&proxy.url.server)).await??;
-    let opened = proxy.tunnel(&mut stream, server).await;
-    opened.map(|()| stream).map_err(io::Error::other)
+    let to_proxy = || async {
+        let connecting = connect(&proxy.url.server);
+        timeout(PROXY_TIMEOUT, connecting).await.ok()?.ok()
+    };
+    proxy
+        .tunnel(to_proxy, server)
+        .await
+        .map_err(io::Error::other)
 }
 
 async fn connect(server: &HostPort) -> io::Result<TcpStream> {

@@ -16,6 +16,8 @@ pub struct Owner {
     pub user: Name,
     /// The user's groups, in ascending order.
     pub groups: Vec<Name>,
+    /// Whether an admin has chosen or approved the name. Otherwise it comes from a login.
+    pub is_approved: bool,
 }
 
 /// A request on behalf of a user, or its answer.

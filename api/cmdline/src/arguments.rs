@@ -132,18 +132,21 @@ pub enum Standalone {
         hide = true,
         after_help = "Example:\n  \
             hopmesh restore-host\n\n\
-            `hopmesh up` also does this. As a unit's ExecStopPost=, the command keeps the routes \
-            that stop packets for the mesh from leaving unencrypted, because the node has already \
-            removed them or will start again."
+            This also opens the fence of a stopped node, so packets for the mesh can then leave \
+            unencrypted. As a unit's ExecStopPost=, the command keeps the fence and the routes."
     )]
-    RestoreHost,
-    /// Turn on the kill switch before the node starts
+    RestoreHost {
+        /// Keep the fence, as `hopmesh down` does
+        #[arg(long)]
+        keep_fence: bool,
+    },
+    /// Turn on the fence and the kill switch before the node starts
     #[command(
         hide = true,
         after_help = "Example:\n  \
             hopmesh close-exit\n\n\
             `hopmesh up` also does this, but only once the network is up. If no exit is selected, \
-            the command does nothing."
+            the kill switch stays off."
     )]
     CloseExit,
     /// Configure this machine's resolver for a node that does not run as root

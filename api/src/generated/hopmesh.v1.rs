@@ -12390,6 +12390,13 @@ pub struct PublishRequest {
     /// goes to the user of the first server there.
     #[prost(uint32, optional, tag = "14")]
     pub server_uid: ::core::option::Option<u32>,
+    /// With HTTPS or the PROXY protocol, a node with a TUN device closes the server's own port to other machines and
+    /// local users. This leaves it open.
+    #[prost(bool, tag = "15")]
+    pub keep_port_open: bool,
+    /// Whether requests through HTTPS name their caller, even if this node has not closed the server's port.
+    #[prost(bool, tag = "16")]
+    pub identity_headers: bool,
 }
 /// The published instance.
 #[derive(serde::Serialize)]
@@ -13407,6 +13414,9 @@ pub struct AuthorizeSshRequest {
     /// The ID of that account.
     #[prost(uint32, tag = "3")]
     pub uid: u32,
+    /// Whether the account is meant only for the forced commands of its keys. No rule grants such a one.
+    #[prost(bool, tag = "4")]
+    pub has_forced_commands: bool,
 }
 /// A login that is allowed.
 #[derive(serde::Serialize)]
@@ -14095,6 +14105,9 @@ pub struct SetProviderRequest {
     /// The client's secret, if the provider demands one. Every member can read it.
     #[prost(string, optional, tag = "2")]
     pub client_secret: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether an absent `client_secret` means the present one, which Get does not return. Another issuer or client never gets it.
+    #[prost(bool, tag = "3")]
+    pub keeps_client_secret: bool,
 }
 /// Request to remove the provider.
 #[derive(serde::Serialize)]
@@ -14279,7 +14292,7 @@ pub mod sso_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Sso", "Get"));
             self.inner.unary(req, path, codec).await
         }
-        /// Replaces the identity provider. This node must reach it.
+        /// Replaces the identity provider. This node must reach it. The first one needs an access policy; see Users.Add.
         pub async fn set_provider(
             &mut self,
             request: impl tonic::IntoRequest<super::SetProviderRequest>,
@@ -14431,7 +14444,7 @@ pub mod sso_server {
             &self,
             request: tonic::Request<super::GetSsoRequest>,
         ) -> std::result::Result<tonic::Response<super::SsoSettings>, tonic::Status>;
-        /// Replaces the identity provider. This node must reach it.
+        /// Replaces the identity provider. This node must reach it. The first one needs an access policy; see Users.Add.
         async fn set_provider(
             &self,
             request: tonic::Request<super::SetProviderRequest>,
@@ -15372,6 +15385,9 @@ pub struct User {
     /// The time until an admin ends the login; absent unless it is valid, and the network has a provider.
     #[prost(uint64, optional, tag = "10")]
     pub login_left_s: ::core::option::Option<u64>,
+    /// Whether an admin has chosen or approved the name.
+    #[prost(bool, tag = "11")]
+    pub is_approved: bool,
 }
 /// Request to change the account of a user.
 #[derive(serde::Serialize)]
@@ -15700,7 +15716,8 @@ pub mod users_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "List"));
             self.inner.unary(req, path, codec).await
         }
-        /// Adds a user without devices. Membership.Invite then gives the user a first one.
+        /// Adds a user without devices. Membership.Invite then gives the user a first one. ALREADY_EXISTS: a user has or had the name.
+        /// FAILED_PRECONDITION with the metadata hopmesh-needs-policy: the first user needs an access policy, from Policy.Set.
         pub async fn add(
             &mut self,
             request: impl tonic::IntoRequest<super::AddUserRequest>,
@@ -15717,6 +15734,25 @@ pub mod users_client {
             let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Add");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Add"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Approves the name of a user whom a login has created, so that `ssh:{user}` grants the accounts of that name.
+        pub async fn approve(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Approve");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Approve"));
             self.inner.unary(req, path, codec).await
         }
         /// Blocks all machines, guests and invites of a user, except for the machines that are admins.
@@ -15884,10 +15920,16 @@ pub mod users_server {
             &self,
             request: tonic::Request<super::ListUsersRequest>,
         ) -> std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status>;
-        /// Adds a user without devices. Membership.Invite then gives the user a first one.
+        /// Adds a user without devices. Membership.Invite then gives the user a first one. ALREADY_EXISTS: a user has or had the name.
+        /// FAILED_PRECONDITION with the metadata hopmesh-needs-policy: the first user needs an access policy, from Policy.Set.
         async fn add(
             &self,
             request: tonic::Request<super::AddUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Approves the name of a user whom a login has created, so that `ssh:{user}` grants the accounts of that name.
+        async fn approve(
+            &self,
+            request: tonic::Request<super::UserRequest>,
         ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
         /// Blocks all machines, guests and invites of a user, except for the machines that are admins.
         async fn suspend(
@@ -16080,6 +16122,49 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AddSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Approve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::UserRequest>
+                    for ApproveSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::approve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cmdline::{Context, Failure};
-use platform::ssh::{self, Session, Sessions};
+use platform::ssh::{self, AccountKind, Session, Sessions};
 use serde_json::json;
 
 use crate::client::{self, Daemon};
@@ -14,6 +14,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Sessions in one request, which then stays far below the daemon's limit.
 const REVIEWED_AT_ONCE: usize = 500;
+/// The key options of sshd(8) that forbid all forwarding, and `~/.ssh/rc`. They precede a principal.
+const NO_FORWARDING: &str = "restrict,pty ";
 
 pub(super) fn enable(context: &mut Context<'_>) -> Result<(), Failure> {
     let authority = client::call(context, async |client| {
@@ -55,16 +57,30 @@ fn arguments_for(command: &str, context: &Context<'_>) -> Result<Vec<String>, Fa
 /// Prints the principal only when the session is watched. After any failure, sshd refuses the
 /// certificate and goes on with the client's other keys.
 pub(super) fn authorize(
-    request: api::AuthorizeSshRequest,
+    account: String,
+    uid: u32,
+    certificate: String,
     context: &mut Context<'_>,
 ) -> Result<(), Failure> {
+    let kind = ssh::account_kind(&account)?;
+    let request = api::AuthorizeSshRequest {
+        certificate,
+        account,
+        uid,
+        has_forced_commands: kind == AccountKind::ForcedCommands,
+    };
     let reply = Daemon::reach(context)?.call_within(ANSWER_TIMEOUT, async |client| {
         client.ssh().authorize(request).await
     })?;
 
     let watcher = arguments_for("watch", context)?;
     Sessions::open(context.network())?.add_parent(reply.serial, &reply.session, &watcher)?;
-    context.print_line(reply.principal)
+    let options = if kind == AccountKind::Shell {
+        ""
+    } else {
+        NO_FORWARDING
+    };
+    context.print_line(format!("{options}{}", reply.principal))
 }
 
 pub(super) fn watch(context: &Context<'_>) -> Result<(), Failure> {

@@ -1,20 +1,18 @@
-//! Authorizes requests for the page. The first browser that presents the token receives a cookie
-//! and a key.
+//! Authorizes requests for the page. The first browser that presents the token receives a key.
 //!
 //! Other programs on this machine can connect to a loopback port. So can any web site in a local
 //! browser, with a form or a script, or with a name that resolves to 127.0.0.1 (DNS rebinding).
-//! Therefore a request must contain our host name, must not come from another site, and must carry
-//! a secret that only one browser has.
+//! Therefore a request must contain our host name, and must not come from another site. Except for
+//! the console's own files, which are the same everywhere, it must also carry the key.
 //!
-//! The cookie only permits viewing, because browsers send it to all ports of 127.0.0.1, including
-//! another user's web server. Actions also require the key. The page keeps it in storage that other
-//! ports cannot read.
+//! The page keeps the key in storage that other ports cannot read. A cookie would not do: browsers
+//! send it to all ports of 127.0.0.1, including another user's web server.
 
 use std::net::SocketAddr;
 
 use data_encoding::HEXLOWER;
 use hyper::StatusCode;
-use hyper::header::{COOKIE, HeaderName, ORIGIN};
+use hyper::header::{HeaderName, ORIGIN};
 use hyper::http::request::Parts;
 use platform::entropy;
 use platform::loopback::{has_allowed_host, hosts};
@@ -50,8 +48,8 @@ impl Secret {
 /// The resource that a valid request is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Resource {
-    /// Exchange the token for the cookie and the key.
-    Cookie,
+    /// Exchange the token for the key.
+    Key,
     File(File),
     /// The command that selects this network, for the hints in messages.
     Program,
@@ -76,9 +74,7 @@ pub(super) enum AuthError {
         "This URL works only once and was already used: run `hopmesh web` again for a new one."
     )]
     Used,
-    #[error("This browser is not authorized: open the URL that `hopmesh web` printed.")]
-    Cookie,
-    #[error("This tab may only view the network: run `hopmesh web` again and open its URL.")]
+    #[error("This tab is not authorized: run `hopmesh web` again and open its URL.")]
     Key,
     #[error("Not found.")]
     Path,
@@ -88,9 +84,7 @@ impl AuthError {
     pub(super) fn status(self) -> StatusCode {
         match self {
             Self::Host => StatusCode::MISDIRECTED_REQUEST,
-            Self::Origin | Self::Token | Self::Used | Self::Cookie | Self::Key => {
-                StatusCode::FORBIDDEN
-            }
+            Self::Origin | Self::Token | Self::Used | Self::Key => StatusCode::FORBIDDEN,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::Path => StatusCode::NOT_FOUND,
         }
@@ -100,10 +94,8 @@ impl AuthError {
 /// The secrets of the page, and its host names.
 pub(super) struct Auth {
     hosts: [String; 2],
-    cookie_name: String,
     /// `None` after it was used.
     token: Option<Secret>,
-    session: Secret,
     key: Secret,
 }
 
@@ -115,32 +107,20 @@ impl Auth {
         let url = format!("http://{address}/?token={}", token.0);
         let auth = Self {
             hosts: hosts(address),
-            // Browsers share cookies between all ports of a host, so the name contains the port.
-            cookie_name: format!("hopmesh-{}", address.port()),
             token: Some(token),
-            session: Secret::new(),
             key: Secret::new(),
         };
         (auth, url)
     }
 
-    /// The page at `address`, with the secrets `token`, `cookie` and `key`, for the fuzzer.
+    /// The page at `address`, with the secrets `token` and `key`, for the fuzzer.
     pub(super) fn with_known_secrets(address: SocketAddr) -> Self {
         let secret = |text: &str| Secret(text.to_owned());
         Self {
             token: Some(secret("token")),
-            session: secret("cookie"),
             key: secret("key"),
             ..Self::new(address).0
         }
-    }
-
-    /// The cookie that replaces the token.
-    pub(super) fn cookie(&self) -> String {
-        format!(
-            "{}={}; Path=/; HttpOnly; SameSite=Strict",
-            self.cookie_name, self.session.0
-        )
     }
 
     /// The URL that replaces the one with the token. The key is in the fragment, which browsers
@@ -163,21 +143,19 @@ impl Auth {
         if let ("/", Some(token)) = (request.uri.path(), query.strip_prefix("token=")) {
             return self.consume_token(token);
         }
-        if !self.has_cookie(request) {
-            return Err(AuthError::Cookie);
+        if let Some(file) = files::find(request.uri.path()) {
+            return Ok(Resource::File(file));
+        }
+        if !self.has_key(request) {
+            return Err(AuthError::Key);
         }
 
         match request.uri.path() {
             "/view/program" => Ok(Resource::Program),
-            ACTION_PATH if self.has_key(request) => Ok(Resource::Action),
-            ACTION_PATH => Err(AuthError::Key),
-            path => {
-                let file = || files::find(path).map(Resource::File);
-                View::parse(path, query)
-                    .map(Resource::View)
-                    .or_else(file)
-                    .ok_or(AuthError::Path)
-            }
+            ACTION_PATH => Ok(Resource::Action),
+            path => View::parse(path, query)
+                .map(Resource::View)
+                .ok_or(AuthError::Path),
         }
     }
 
@@ -211,19 +189,7 @@ impl Auth {
             return Err(AuthError::Token);
         }
         self.token = None;
-        Ok(Resource::Cookie)
-    }
-
-    fn has_cookie(&self, request: &Parts) -> bool {
-        let lines = request
-            .headers
-            .get_all(COOKIE)
-            .iter()
-            .filter_map(|line| line.to_str().ok());
-        let mut cookies = lines
-            .flat_map(|line| line.split(';'))
-            .filter_map(|cookie| cookie.trim().split_once('='));
-        cookies.any(|(name, value)| name == self.cookie_name && self.session.is(value))
+        Ok(Resource::Key)
     }
 
     fn has_key(&self, request: &Parts) -> bool {

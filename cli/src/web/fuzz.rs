@@ -2,7 +2,7 @@
 //! private.
 
 use hyper::Method;
-use hyper::header::{COOKIE, HOST};
+use hyper::header::HOST;
 use hyper::http::request::Parts;
 
 use super::action::Action;
@@ -23,9 +23,10 @@ pub fn request(head: &Parts, body: &[u8]) -> bool {
     assert!(has(HOST.as_str(), ":8080"), "another site's name must fail");
 
     match resource {
-        Resource::Cookie => assert!(auth.judge(head).is_err(), "a token must work once"),
-        Resource::File(_) | Resource::Program | Resource::View(_) => {
-            assert!(head.method == Method::GET && has(COOKIE.as_str(), "hopmesh-8080=cookie"));
+        Resource::Key => assert!(auth.judge(head).is_err(), "a token must work once"),
+        Resource::File(_) => assert!(head.method == Method::GET),
+        Resource::Program | Resource::View(_) => {
+            assert!(head.method == Method::GET && has("hopmesh-key", "key"));
         }
         Resource::Action => {
             assert!(head.method == Method::POST && has("hopmesh-key", "key"));

@@ -84,7 +84,7 @@ pub(super) async fn serve(
 async fn answer(shared: &Shared, request: &Parts, body: Incoming) -> HttpResponse {
     let resource = shared.auth.lock().await.judge(request);
     let mut answer = match resource {
-        Ok(Resource::Cookie) => exchanged(&*shared.auth.lock().await),
+        Ok(Resource::Key) => exchanged(&*shared.auth.lock().await),
         Ok(Resource::File(file)) => text(file.media_type, file.content.into()),
         Ok(Resource::Program) => text(JSON, json!(shared.selection.program).to_string().into()),
         Ok(Resource::View(view)) => match shared.views.lock().await.read(view).await {
@@ -134,16 +134,12 @@ fn failed(status: StatusCode, sentence: &str) -> HttpResponse {
     )
 }
 
-/// Sets the cookie and redirects to the page, which removes the token from the URL.
+/// Redirects to the page with the key, which removes the token from the URL.
 fn exchanged(auth: &Auth) -> HttpResponse {
     let mut answer = with_status(StatusCode::SEE_OTHER, text("text/plain", Bytes::new()));
-    for (name, value) in [
-        (header::LOCATION, auth.location()),
-        (header::SET_COOKIE, auth.cookie()),
-    ] {
-        let value = HeaderValue::from_str(&value).expect("fixed text and hexadecimal digits");
-        answer.headers_mut().insert(name, value);
-    }
+    let location = HeaderValue::from_str(&auth.location());
+    let location = location.expect("fixed text and hexadecimal digits");
+    answer.headers_mut().insert(header::LOCATION, location);
     answer
 }
 

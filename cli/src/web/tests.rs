@@ -102,30 +102,13 @@ impl Site {
         )
     }
 
-    /// Opens the page with the token and returns the `Cookie` header.
+    /// Opens the page with the token and returns the header with the key.
     fn open(&self) -> String {
-        self.secrets().0
-    }
-
-    /// Opens the page with the token and returns the headers with the cookie and with the key.
-    fn secrets(&self) -> (String, String) {
         let answer = self.get(&self.token, "");
-        assert_eq!(answer.status, 303, "{answer:?}");
-        let cookie = answer
-            .header("set-cookie")
-            .unwrap()
-            .split(';')
-            .next()
-            .unwrap();
-        let key = answer
-            .header("location")
-            .unwrap()
-            .strip_prefix("/#key=")
-            .unwrap();
-        (
-            format!("Cookie: {cookie}\r\n"),
-            format!("Hopmesh-Key: {key}\r\n"),
-        )
+        assert_eq!((answer.status, answer.header("set-cookie")), (303, None));
+        let location = answer.header("location").unwrap();
+        let key = location.strip_prefix("/#key=").unwrap();
+        format!("Hopmesh-Key: {key}\r\n")
     }
 }
 
@@ -173,12 +156,12 @@ impl HttpResponse {
 }
 
 #[test]
-fn the_token_works_once_and_the_cookie_afterwards() {
+fn the_token_works_once_and_the_key_afterwards() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    assert_eq!(site.get("/", "").status, 403);
-    let cookie = site.open();
-    let again = site.get(&site.token, &cookie);
+    assert_eq!(site.get("/view/status", "").status, 403);
+    let key = site.open();
+    let again = site.get(&site.token, &key);
     assert_eq!(
         (again.status, again.body.as_str()),
         (
@@ -201,26 +184,26 @@ fn the_token_works_once_and_the_cookie_afterwards() {
         ),
         ("/view/status", "application/json", "\"peers\":["),
     ] {
-        let answer = site.get(path, &cookie);
+        let answer = site.get(path, &key);
         assert_eq!(
             (answer.status, answer.header("content-type")),
             (200, Some(kind))
         );
         assert!(answer.body.contains(words), "{path}: {answer:?}");
-        assert_eq!(site.get(path, "").status, 403, "{path}");
     }
+    assert_eq!(site.get("/view/status", "").status, 403);
 }
 
 #[test]
 fn every_response_has_restrictive_security_headers() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    let cookie = site.open();
+    let key = site.open();
     for (path, headers) in [
-        ("/", cookie.as_str()),
-        ("/view/status", &cookie),
-        ("/", ""),
-        ("/nothing", &cookie),
+        ("/", key.as_str()),
+        ("/view/status", &key),
+        ("/view/status", ""),
+        ("/nothing", &key),
     ] {
         let answer = site.get(path, headers);
         let policy = answer.header("content-security-policy").unwrap();
@@ -251,15 +234,12 @@ fn every_response_has_restrictive_security_headers() {
 fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    let cookie = site.open();
+    let key = site.open();
     let port = site.port;
     let ask = |method: &str, host: &str, more: &str| {
-        HttpResponse::of(
-            &site.talk(
-                format!("{method} /view/status HTTP/1.1\r\nHost: {host}\r\n{cookie}{more}\r\n")
-                    .as_bytes(),
-            ),
-        )
+        HttpResponse::of(&site.talk(
+            format!("{method} /view/status HTTP/1.1\r\nHost: {host}\r\n{key}{more}\r\n").as_bytes(),
+        ))
     };
     let ours = format!("127.0.0.1:{port}");
     assert_eq!(ask("GET", &ours, "").status, 200);
@@ -279,7 +259,7 @@ fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
         (refused.status, refused.header("allow")),
         (405, Some("GET"))
     );
-    let no_host = site.talk(format!("GET /view/status HTTP/1.0\r\n{cookie}\r\n").as_bytes());
+    let no_host = site.talk(format!("GET /view/status HTTP/1.0\r\n{key}\r\n").as_bytes());
     assert_eq!(HttpResponse::of(&no_host).status, 421);
 }
 
@@ -287,10 +267,10 @@ fn misdirected_cross_origin_and_modifying_requests_are_rejected() {
 fn oversized_and_malformed_requests_are_rejected_without_harm() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    let cookie = site.open();
-    let long = site.get("/", &format!("{cookie}X: {}\r\n", "x".repeat(20_000)));
+    let key = site.open();
+    let long = site.get("/", &format!("{key}X: {}\r\n", "x".repeat(20_000)));
     assert_eq!(long.status, 431, "{long:?}");
-    let many = site.get("/", &format!("{cookie}{}", "X: x\r\n".repeat(500)));
+    let many = site.get("/", &format!("{key}{}", "X: x\r\n".repeat(500)));
     assert_eq!(many.status, 431, "{many:?}");
     for garbage in [
         &b"\0\x01\x02\r\n\r\n"[..],
@@ -299,14 +279,14 @@ fn oversized_and_malformed_requests_are_rejected_without_harm() {
     ] {
         assert!(!site.talk(&[garbage, b"\r\n"].concat()).contains("200 OK"));
     }
-    assert_eq!(site.get("/", &cookie).status, 200);
+    assert_eq!(site.get("/", &key).status, 200);
 }
 
 #[test]
 fn idle_connections_are_closed_and_do_not_block_requests() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    let cookie = site.open();
+    let key = site.open();
     let silent: Vec<_> = (0..20)
         .map(|_| TcpStream::connect(("127.0.0.1", site.port)).unwrap())
         .collect();
@@ -317,16 +297,16 @@ fn idle_connections_are_closed_and_do_not_block_requests() {
         0,
         "an idle connection must be closed without a response"
     );
-    assert_eq!(site.get("/", &cookie).status, 200);
+    assert_eq!(site.get("/", &key).status, 200);
 }
 
 #[test]
 fn the_page_reports_a_stopped_daemon_and_recovers_when_it_returns() {
     let daemon = daemon();
     let site = Site::new(daemon.directory());
-    let cookie = site.open();
+    let key = site.open();
     let directory = daemon.stop();
-    let answer = site.get("/view/status", &cookie);
+    let answer = site.get("/view/status", &key);
     let error: Value = serde_json::from_str(&answer.body).unwrap();
     let sentence = "the daemon of network home is not running: waiting for it";
     assert_eq!(
@@ -334,7 +314,7 @@ fn the_page_reports_a_stopped_daemon_and_recovers_when_it_returns() {
         (503, Some(sentence))
     );
     let _next = daemon_at(directory);
-    assert_eq!(site.get("/view/status", &cookie).status, 200);
+    assert_eq!(site.get("/view/status", &key).status, 200);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The requests that need only the cookie. They change nothing, and return JSON: the API's reply,
+//! The requests that every page repeats. They change nothing, and return JSON: the API's reply,
 //! or a part of the list of machines.
 
 use std::net::Ipv6Addr;

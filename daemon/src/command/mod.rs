@@ -102,7 +102,9 @@ fn dispatch(
         Command::Service(start) => start.run(context, err),
         Command::Leave(LeaveArguments { force }) => offline::leave(context, force),
         Command::OpenExit => offline::open_exit(context),
-        Command::Standalone(Standalone::RestoreHost) => offline::restore_host(context),
+        Command::Standalone(Standalone::RestoreHost { keep_fence }) => {
+            offline::restore_host(context, keep_fence)
+        }
         Command::Standalone(Standalone::CloseExit) => offline::close_exit(context),
         Command::Standalone(Standalone::SetResolver) => offline::set_resolver(),
         Command::Standalone(Standalone::EvalRego) => Ok(crate::rego::serve()?),

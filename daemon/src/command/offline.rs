@@ -3,6 +3,7 @@
 use cmdline::{Context, Failure};
 use futures_util::TryFutureExt;
 use hopmesh::engine::offline::{self, open_journal};
+use platform::host::Ending;
 use platform::service;
 use serde_json::json;
 
@@ -22,10 +23,14 @@ pub(super) fn leave(context: &mut Context<'_>, force: bool) -> Result<(), Failur
 
 /// Undoes the changes to this machine that a killed node left behind. The systemd unit runs this
 /// after the daemon.
-pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
-    let is_restart = service::is_after_service();
+pub(super) fn restore_host(context: &mut Context<'_>, keep_fence: bool) -> Result<(), Failure> {
+    let ending = match (service::is_after_service(), keep_fence) {
+        (true, _) => Ending::Restart,
+        (false, true) => Ending::Stop,
+        (false, false) => Ending::Release,
+    };
     let restored =
-        block_on(offline::restore_host(&context.paths.state_dir, is_restart).map_err(failed))?;
+        block_on(offline::restore_host(&context.paths.state_dir, ending).map_err(failed))?;
     let text = if restored {
         "all changes were undone"
     } else {
@@ -34,8 +39,8 @@ pub(super) fn restore_host(context: &mut Context<'_>) -> Result<(), Failure> {
     context.print(&json!({ "restored": restored }), [text])
 }
 
-/// Turns on the kill switch of a machine that uses an exit. A systemd unit runs this at boot,
-/// before the network is up.
+/// Turns on the fence, and the kill switch of a machine that uses an exit. A systemd unit runs this
+/// at boot, before the network is up.
 pub(super) fn close_exit(context: &mut Context<'_>) -> Result<(), Failure> {
     let closed = block_on(offline::close_exit(&context.paths.state_dir).map_err(failed))?;
     let text = if closed {

@@ -14,6 +14,7 @@ use futures_util::TryFutureExt;
 use hopmesh::engine::{Launch, offline};
 use overlay::LoginMethod;
 use platform::advice::{ROOT, WITH_PRIVILEGES};
+use platform::host::Ending;
 use platform::{file, process, service};
 use wire::Invite;
 
@@ -322,7 +323,7 @@ fn clean_up_foreground_run(state_dir: &Path) -> Result<(), Failure> {
         .metadata()
         .is_ok_and(|metadata| file::owner(state_dir, &metadata) == 0)
     {
-        block_on(offline::restore_host(state_dir, true).map_err(failed))?;
+        block_on(offline::restore_host(state_dir, Ending::Restart).map_err(failed))?;
     }
     Ok(())
 }

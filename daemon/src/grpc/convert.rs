@@ -93,16 +93,22 @@ pub(crate) fn status(error: impl Into<CallError>) -> Status {
         CallErrorKind::NotFound => Code::NotFound,
         CallErrorKind::Exists => Code::AlreadyExists,
         CallErrorKind::Denied => Code::PermissionDenied,
-        CallErrorKind::Precondition | CallErrorKind::NeedsRootKey => Code::FailedPrecondition,
+        CallErrorKind::Precondition | CallErrorKind::NeedsRootKey | CallErrorKind::NeedsPolicy => {
+            Code::FailedPrecondition
+        }
         CallErrorKind::Timeout => Code::DeadlineExceeded,
         CallErrorKind::Exhausted => Code::ResourceExhausted,
         CallErrorKind::Internal => Code::Internal,
     };
 
     let mut status = Status::new(code, error.to_string());
-    if error.kind == CallErrorKind::NeedsRootKey {
+    let marks = [
+        (CallErrorKind::NeedsRootKey, api::NEEDS_ROOT_KEY),
+        (CallErrorKind::NeedsPolicy, api::NEEDS_POLICY),
+    ];
+    if let Some((_, key)) = marks.into_iter().find(|(kind, _)| *kind == error.kind) {
         let value = MetadataValue::from_static("true");
-        status.metadata_mut().insert(api::NEEDS_ROOT_KEY, value);
+        status.metadata_mut().insert(key, value);
     }
     status
 }

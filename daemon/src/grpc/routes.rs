@@ -144,7 +144,7 @@ fn route(view: &RouteView) -> api::Route {
     let (state, via, reason) = match &view.state {
         RouteState::Active(node) => {
             let router = view.routers.iter().find(|router| router.node == *node);
-            let via = view.cover.as_ref().or(router.map(|router| &router.name));
+            let via = router.map(|router| &router.name);
             (api::RouteState::Active, via.map(ToString::to_string), None)
         }
         RouteState::Serving => (api::RouteState::Serving, None, None),

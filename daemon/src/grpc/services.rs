@@ -266,6 +266,8 @@ fn parse_publish(request: api::PublishRequest) -> Result<(PublishedService, Vec<
         proxies_loopback,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: request.keep_port_open,
+        sends_identity: request.identity_headers,
     };
 
     if request.proxy_protocol {

@@ -90,6 +90,12 @@ impl api::ssh_server::Ssh for SshService {
                 Status::permission_denied("this node has not just issued this certificate")
             })?;
 
+            if request.has_forced_commands {
+                let refusal = "no rule grants an account whose keys have forced commands";
+                tracing::info!(account = request.account, "{refusal}");
+                return Err(Status::permission_denied(refusal));
+            }
+
             let mut login = issued.login.clone();
             login.login.is_system_account = platform::ssh::is_system_account(request.uid);
             let users = driver.node.users();

@@ -43,7 +43,15 @@ impl api::sso_server::Sso for ControlThread {
         let wanted = request.provider.unwrap_or_default();
         let issuer = self.discover(&wanted.issuer, wanted.ca.as_deref()).await?;
 
-        let provider = provider_from(wanted, request.client_secret, &issuer)?;
+        let mut provider = provider_from(wanted, request.client_secret, &issuer)?;
+        if request.keeps_client_secret && provider.client_secret.is_none() {
+            let present = self.run(|driver| Ok(driver.node.logins().settings().provider.clone()));
+            let is_same_client = |it: &Arc<Provider>| {
+                it.issuer == provider.issuer && it.client_id == provider.client_id
+            };
+            let present = present.await?.filter(is_same_client);
+            provider.client_secret = present.and_then(|it| it.client_secret.clone());
+        }
         self.change_sso(move |logins, now| logins.set_provider(Some(&provider), now))
             .await
     }

@@ -33,6 +33,13 @@ impl api::users_server::Users for ControlThread {
         .await
     }
 
+    async fn approve(&self, call: Request<api::UserRequest>) -> Reply<api::UserReply> {
+        self.change_user(&call.get_ref().name, |users, name, now| {
+            users.approve(name, now)
+        })
+        .await
+    }
+
     async fn suspend(&self, call: Request<api::UserRequest>) -> Reply<api::UserReply> {
         self.change_user(&call.get_ref().name, |users, name, now| {
             users.suspend(name, now)
@@ -194,6 +201,7 @@ fn user(view: UserView) -> api::User {
             .login_left_s
             .filter(|_| login == api::LoginState::Valid),
         name: view.name.to_string(),
+        is_approved: view.is_approved,
         is_suspended: view.is_suspended,
         groups: texts(&view.groups),
         limit: view.limit.into(),

@@ -78,6 +78,7 @@ impl Ledger {
         Some(Owner {
             user: name.clone(),
             groups: user.groups.into_iter().collect(),
+            is_approved: user.is_approved,
         })
     }
 

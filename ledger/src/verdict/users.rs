@@ -3,6 +3,9 @@
 //! A user is only a name, so two admins that add `ana` concurrently add the same user. After a
 //! removal the name may go to another person. So an entry counts for the present user only if it
 //! was made in knowledge of a new addition after each removal.
+//!
+//! A login adds its user under a name from the person's address. An admin approves that name by
+//! adding the user again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +16,13 @@ use super::logins::LoginFields;
 use super::{Judge, Setback, Sso, Subject};
 use crate::graph::{Graph, Position};
 use crate::limits::DEVICES_PER_USER;
-use crate::{Decision, Device, UserChange};
+use crate::{Cause, Decision, Device, UserChange};
 
 /// A person who has devices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct User {
+    /// Whether an admin's command has added the user, and not only a login.
+    pub is_approved: bool,
     /// Whether an admin has suspended the user.
     pub is_suspended: bool,
     /// How many devices the user may have without a command of an admin.
@@ -92,7 +97,7 @@ impl Judge {
 
         let exists = existence.addition(&self.graph).is_some();
         let fields = self.user_fields(&name, &changes);
-        let user = exists.then(|| self.read_user(&fields));
+        let user = exists.then(|| self.read_user(&fields, self.is_approved(&existence)));
 
         let mut lost = self.lost_changes(&existence, Some(exists));
         if let Some(user) = &user {
@@ -119,6 +124,18 @@ impl Judge {
             }
         }
         existence
+    }
+
+    /// Whether a command has added the user in knowledge of all removals.
+    fn is_approved(&self, existence: &Field<bool>) -> bool {
+        let mut commands = Field::default();
+        for change in existence.valid() {
+            let cause = self.graph.statement(change.entry).map(|it| it.cause);
+            if !change.value || matches!(cause, Some(Cause::Command { .. })) {
+                commands.push(change.entry, change.value, None);
+            }
+        }
+        commands.addition(&self.graph).is_some()
     }
 
     /// Notes the additions and removals of a name. Marks the invites and devices that they affect.
@@ -167,7 +184,7 @@ impl Judge {
         fields
     }
 
-    fn read_user(&self, fields: &UserFields<'_>) -> User {
+    fn read_user(&self, fields: &UserFields<'_>, is_approved: bool) -> User {
         let was_suspended = fields.activity.valid().any(|it| !it.value);
         let is_resumed = fields.activity.addition(&self.graph).is_some();
         let limit = fields.limits.current(&self.graph);
@@ -175,6 +192,7 @@ impl Judge {
         let groups = fields.groups.iter();
         let groups = groups.filter(|(_, field)| field.addition(&self.graph).is_some());
         User {
+            is_approved,
             is_suspended: was_suspended && !is_resumed,
             limit: limit.map_or(DEVICES_PER_USER, |it| it.value),
             groups: groups.map(|(group, _)| (*group).clone()).collect(),

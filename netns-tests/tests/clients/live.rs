@@ -148,18 +148,15 @@ fn the_web_page_needs_its_token_and_is_local() {
     let (site, _) = url
         .split_once("/?token=")
         .expect("the URL must have a token");
-    let jar = a
-        .folder()
-        .join("cookies")
-        .to_str()
-        .expect("the path must be UTF-8")
-        .to_owned();
-    let page = a.run(&["curl", "-sSLf", "-c", &jar, url]).ok();
+    let location = a.run(&["curl", "-sSf", "-w", "%{redirect_url}", url]).ok();
+    let (_, key) = location.split_once("#key=").expect("it leads to a key");
+    let key = format!("Hopmesh-Key: {key}");
+    let page = a.run(&["curl", "-sSf", site]).ok();
     assert!(page.contains("<title>Hopmesh</title>"), "{page}");
     let state = format!("{site}/view/status");
     let seen = wait_until("the page shows the connections", DEADLINE, || {
         let seen: Value =
-            serde_json::from_str(&a.run(&["curl", "-sSf", "-b", &jar, &state]).ok()).expect("JSON");
+            serde_json::from_str(&a.run(&["curl", "-sSf", "-H", &key, &state]).ok()).expect("JSON");
         (seen["peers"][0]["path"]["kind"] == "direct").then_some(seen)
     });
     assert_eq!(
@@ -168,7 +165,7 @@ fn the_web_page_needs_its_token_and_is_local() {
     );
     for refused in [
         vec![url],
-        vec!["-b", &jar, "-H", "Host: evil.example", &state],
+        vec!["-H", &key, "-H", "Host: evil.example", &state],
         vec![&state],
     ] {
         let done = a.run(&[&["curl", "-sSf"], &refused[..]].concat());

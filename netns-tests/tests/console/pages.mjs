@@ -92,9 +92,9 @@ async function switchThemeAndUseMenu() {
 
 async function viewInSecondTab() {
   const second = new Tab(await admin.page.context().newPage());
-  await second.load("/machines/laptop", "can only view", VIA_GATEWAY);
-  assert.equal(await second.page.getByRole("button", { name: ADMIN_ACTIONS }).count(), 0);
-  await second.load("/access", "Only the tab that opened");
+  await second.load("/machines/laptop", "This tab is not authorized");
+  assert.doesNotMatch(await second.page.locator("body").innerText(), /laptop|desk/);
+  assert.deepEqual(await admin.page.context().cookies(), []);
   await second.page.close();
 }
 

@@ -8,6 +8,9 @@ const ana = () => hopmesh("desk", "user list").users.find((it) => it.name === "a
 const tab = await Tab.open("desk");
 await tab.follow("Users");
 await tab.press("Add a user");
+await tab.see("no access policy");
+await tab.confirm("Allow everything");
+await tab.press("Add a user");
 await tab.confirm("Add", { Name: "ana", Groups: "ops, sales" });
 await tab.see("Invite for ana", "1 open invite");
 assert.match(await tab.copy("the invite"), /^hopmesh/);

@@ -44,9 +44,11 @@ fn containers_use_the_names_and_services_of_their_host() {
     start_web(nas, "front", "--publish 80:80");
 
     let everything_works = |home: &Home| {
-        for port in [80, 8081, 8082] {
+        for port in [80, 8082] {
             await_hello(&home.laptop, &format!("http://nas:{port}"));
         }
+        let behind_https = ["curl", "-s", "--max-time", "1", "http://nas:8081"];
+        assert_eq!(home.laptop.run(&behind_https).stdout, "");
         for container in ["plain", "composed"] {
             await_page(&home.nas, container, "laptop.home.internal:9000", "hello");
             await_page(&home.nas, container, "laptop:9000", "hello");

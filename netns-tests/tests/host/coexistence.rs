@@ -229,7 +229,7 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
         );
         let text = etc.resolv_conf();
         assert!(
-            text.ends_with("search example.org short-names.home.internal\nnameserver 192.0.2.54\n"),
+            text.ends_with("search short-names.home.internal example.org\nnameserver 192.0.2.54\n"),
             "{text}"
         );
     }

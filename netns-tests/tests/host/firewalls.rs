@@ -133,6 +133,7 @@ fn each_verdict_includes_the_rules_of_iptables_legacy() {
     let wrap = ["setpriv", "--bounding-set=-net_raw", "--inh-caps=-net_raw"];
     server.adopt(server.launch(&wrap, &["up", "--node-name", "server"], None));
 
+    server.allow_everything();
     for command in ["status", "netcheck", "invite", "user add ana"] {
         let reply = server.json(&command.split(' ').collect::<Vec<_>>());
         assert_eq!(reply["outside"]["code"], "firewall-drops", "{command}");

@@ -5,6 +5,7 @@ mod coexistence;
 mod damage;
 mod disk;
 mod emulated;
+mod exposure;
 mod firewalls;
 mod portable;
 mod priority;

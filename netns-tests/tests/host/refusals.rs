@@ -103,6 +103,7 @@ fn read_only_sysctls_disable_only_the_family_whose_value_is_wrong() {
         router.status()["problems"].get(0).is_none().then_some(())
     });
     router.stop();
+    router.remove_fence();
     assert_eq!(router.run(&["nft", "list", "tables"]).ok(), "");
 }
 

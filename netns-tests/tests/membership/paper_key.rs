@@ -1,8 +1,9 @@
 //! The root key lives only on paper, and commands borrow it.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 
-use netns_tests::{DEADLINE, Lab, Machine, await_output, words};
+use netns_tests::{DEADLINE, Lab, Machine, await_output, wait_until, words};
 use wire::{Invite, RecoveryKey};
 
 /// The contents of all files in the state directory.
@@ -63,4 +64,49 @@ fn an_erased_root_key_is_borrowed_for_one_command_and_never_stored() {
 
     a.json(&["--root-key", path, "demote", "b"]);
     assert_eq!(a.json(&words("machines show b"))["roles"][0], "member");
+}
+
+/// The mappings of a machine's daemon that contain some bytes.
+fn mappings_with(machine: &Machine, bytes: &[u8]) -> Vec<String> {
+    let process = format!("/proc/{}", machine.pid());
+    let memory = File::open(format!("{process}/mem")).expect("root may read it");
+    let contains = |line: &&str| {
+        let (range, _) = line.split_once(" rw")?;
+        let (start, end) = range.split_once('-')?;
+        let start = u64::from_str_radix(start, 16).ok()?;
+        let end = u64::from_str_radix(end, 16).ok()?;
+        let mut content = vec![0; usize::try_from(end - start).ok()?];
+        memory.read_exact_at(&mut content, start).ok()?;
+        content.windows(bytes.len()).position(|it| it == bytes)
+    };
+
+    let mappings = fs::read_to_string(format!("{process}/maps")).expect("the daemon runs");
+    let found = mappings.lines().filter(|line| contains(line).is_some());
+    found.map(str::to_owned).collect()
+}
+
+#[test]
+fn a_borrowed_root_key_leaves_the_memory() {
+    let lab = Lab::new();
+    let (a, _, _b, _) = lab.pair();
+    let created = a.json(&["recovery", "create", "--erase"]);
+    let line = created["keys"][0]["line"].as_str().unwrap();
+    let seed = seed(line, &a.invite(&[]));
+    a.stop();
+    a.up();
+
+    let promote = words("promote b --root-key -");
+    let command = a.launch(&[], &promote, Some(line.as_bytes()));
+    let _ = command.done(DEADLINE).ok();
+    assert_ne!(
+        mappings_with(&a, &seed),
+        [""; 0],
+        "the search must find the loan"
+    );
+
+    wait_until("the key is gone", 3 * DEADLINE, || {
+        let found = [line.as_bytes(), &seed].map(|bytes| mappings_with(&a, bytes));
+        println!("{found:?}");
+        found.iter().all(Vec::is_empty).then_some(())
+    });
 }

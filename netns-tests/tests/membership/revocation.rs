@@ -248,6 +248,7 @@ fn revoke_lists_the_devices_of_a_stolen_machine_before_it_asks_and_can_remove_th
         ["hq", "own", "laptop", "desk", "late"].map(|name| lab.machine(name));
     hq.configure("[guests]\nfor_users = true\n");
     hq.up();
+    hq.allow_everything();
     hq.json(&["user", "add", "ana", "--no-invite"]);
     own.join(&hq.invite(&["--user", "ana"]));
     laptop.join(&hq.invite(&["--user", "ana"]));

@@ -236,6 +236,7 @@ fn other_services_of_a_home_server_keep_working() {
         before,
         "resolv.conf must be unchanged"
     );
+    the_fence_lasts_until_leave(&mut server);
 }
 
 /// Checks that a node can also enable forwarding when it runs as a service. The final snapshot
@@ -381,6 +382,17 @@ fn others_may_only_look(machine: &Booted) {
             == Some(0)
     );
     let _ = machine.shell("userdel eve");
+}
+
+fn the_fence_lasts_until_leave(server: &mut Booted) {
+    server.reboot();
+    assert_eq!(
+        server.shell("nft list tables | grep hopmesh"),
+        "table inet hopmesh-home_fence\n"
+    );
+    let _ = server.shell("hopmesh leave --force");
+    let left = server.shell("nft list tables; ls /etc/systemd/system/*.wants");
+    assert!(!left.contains("hopmesh"), "{left}");
 }
 
 /// Checks that the other machine reaches the service by name again after each event on its

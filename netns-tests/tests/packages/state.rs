@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// Lists each file of the programs with its hash. The resolver's helper has only a journal.
 const FILES: &str = "find /var/lib/hopmesh* /var/lib/private -type f ! -path '*-resolver/*' \
-    -exec sha256sum {} + | sort";
+    ! -name fence.state -exec sha256sum {} + | sort";
 const VOLUME: &str = "/var/lib/private/hopmesh-work-runner/home/persistent/db";
 const GUIDE: &str = include_str!("../../../docs/guide/recovery.md");
 

@@ -1,5 +1,7 @@
 //! SSH by identity, with Debian's OpenSSH and our package on booted machines.
 
+mod accounts;
+
 use std::path::PathBuf;
 
 use netns_tests::debian::{debian, desktop, layer};
@@ -55,6 +57,7 @@ impl Office {
         });
 
         nas.shell("useradd --create-home ana && hopmesh up");
+        nas.shell(&format!("hopmesh policy set - <<'END'\n{OPEN}END"));
         let invite = nas.shell("hopmesh user add ana --group ops");
         laptop.shell(&format!("useradd --create-home eve && {STRICT}"));
         let office = Self {

@@ -20,6 +20,7 @@ impl Company {
     fn new(kind: ProviderKind, host: &Machine, lab: &Lab, options: &str) -> Self {
         let admin = lab.machine("admin");
         let admin_address = admin.up().v4.into();
+        admin.allow_everything();
         let provider = IdentityProvider::start(kind, host, None);
         provider.set_account(host, "ana", &json!({}));
 
@@ -91,6 +92,8 @@ fn an_employee_joins_changes_her_team_and_leaves(kind: ProviderKind, options: &s
     let [host, laptop, server] = ["provider", "laptop", "server"].map(|it| lab.machine(it));
     let company = Company::new(kind, &host, &lab, &format!("--group SRE=ops {options}"));
     let admin = &company.admin;
+    // Each login needs the other settings, and Glewlwyd the secret.
+    admin.json(&words("sso set --period 30d"));
     company.log_in(&laptop, "ana");
 
     let mut waiting = company.begin(&server, "ana", &["--code"]);
@@ -107,6 +110,9 @@ fn an_employee_joins_changes_her_team_and_leaves(kind: ProviderKind, options: &s
     let users = await_output(admin, "user list", "ops");
     assert_eq!(users["users"][0]["machines"], json!(["laptop", "server"]));
     assert_eq!(users["users"][0]["login"], "valid");
+    assert_eq!(users["users"][0]["is_approved"], false);
+    let approved = admin.json(&words("user approve ana"));
+    assert_eq!(approved["user"]["is_approved"], true);
 
     company.set_account("ana", &json!({ "is_enabled": false }));
     company.await_block_of(&laptop);
@@ -205,4 +211,29 @@ fn members_outlast_the_provider_and_logins_its_new_key() {
     wait_until("the problem is over", DEADLINE, || {
         company.admin.problems().is_empty().then_some(())
     });
+}
+
+#[test]
+fn a_repeated_sso_set_changes_only_the_given_options() {
+    let lab = Lab::new();
+    let host = lab.machine("provider");
+    let options = "--permit-group Staff --group SRE=ops --claim team=a --trust-codes";
+    let Company {
+        admin,
+        provider: _running,
+        ..
+    } = Company::new(ProviderKind::OidcProvider, &host, &lab, options);
+    let set = |options| admin.json(&words(&format!("sso set {options}")))["provider"].take();
+
+    let mut expected = admin.json(&words("sso show"))["provider"].take();
+    expected["period_s"] = json!(3600);
+    assert_eq!(set("--period 1h"), expected);
+
+    expected["permitted_groups"] = json!([]);
+    expected["trusts_codes"] = json!(false);
+    assert_eq!(set("--clear permit-group --clear trust-codes"), expected);
+    admin.refused(
+        &words("sso set --clear domain"),
+        &["name a domain or a group"],
+    );
 }

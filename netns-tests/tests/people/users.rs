@@ -5,8 +5,27 @@ use std::net::{TcpListener, TcpStream};
 
 use netns_tests::{DEADLINE, Guest, Lab, Machine, await_output};
 
+/// Runs a command at a terminal, answers each question with yes, and saves an edit as it is.
+const AGREE: &str = "import os, pty, sys
+os.environ['VISUAL'] = 'true'
+pid, terminal = pty.fork()
+if pid == 0:
+    os.execvp(sys.argv[1], [it for it in sys.argv[1:] if it != '--json'])
+shown, answers = b'', 0
+try:
+    while data := os.read(terminal, 4096):
+        shown += data
+        if shown.count(b'[y/N]') > answers:
+            answers += 1
+            os.write(terminal, b'y\\n')
+except OSError:
+    pass
+sys.stdout.buffer.write(shown)
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))";
+
 /// Adds a user with one machine.
 fn join_as(user: &str, machine: &Machine, admin: &Machine) {
+    admin.allow_everything();
     let added = admin.json(&["user", "add", user]);
     machine.join(added["invite"].as_str().expect("it has an invite"));
     await_output(machine, "user list", user);
@@ -72,4 +91,22 @@ fn a_user_changes_only_her_own_devices_and_keeps_to_her_limit() {
 
     let _ = admin.stop();
     laptop.refused(&["invite"], &["admin"]);
+}
+
+#[test]
+fn the_first_user_needs_a_policy_and_a_terminal_asks_for_it() {
+    let lab = Lab::new();
+    let admin = lab.machine("admin");
+    admin.up();
+    let add = ["user", "add", "ana"];
+    admin.refused(&add, &["no access policy", "hopmesh policy set"]);
+
+    let added = admin.launch(&["python3", "-c", AGREE], &add, None);
+    let shown = added.done(DEADLINE).ok();
+    for words in ["Write one now?", "Signed version", "Added the user ana"] {
+        assert!(shown.contains(words), "{shown}");
+    }
+
+    admin.json(&["user", "remove", "ana"]);
+    admin.refused(&add, &["removed user", "another name"]);
 }

@@ -166,7 +166,8 @@ fn the_small_company_allows_exactly_the_traffic_in_its_table() {
     let public: Vec<IpAddr> = vec!["21.0.0.9".parse().unwrap(), "2a11::9".parse().unwrap()];
     for (address, via) in public.iter().zip(internet.underlay()) {
         internet.ip(&format!("address add {address} dev lo"));
-        gateway.ip(&format!("route add {address} via {via}"));
+        // An exit takes a narrow IPv6 route for a part of its own site.
+        gateway.ip(&format!("route add {address}/32 via {via}"));
     }
     let mut all = vec![
         (&ana, ana.up().addresses().to_vec()),
@@ -201,6 +202,7 @@ fn the_small_company_allows_exactly_the_traffic_in_its_table() {
         .map(|(machine, addresses)| serve(machine, addresses))
         .collect();
     nas.json(&["publish", "git", "--port", "3000"]);
+    ana.json(&["delegate", nas.name(), "git"]);
     ana.json(&["tag", "ana", "it"]);
     ana.json(&["tag", "phone", "staff"]);
     set(
@@ -272,6 +274,7 @@ fn a_service_proxy_decides_for_its_target() {
             &format!("{}:{port}", printer.underlay()[0]),
         ]);
     }
+    a.json(&["delegate", "b", "print"]);
     set(
         &a,
         "access.toml",

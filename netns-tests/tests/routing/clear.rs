@@ -31,7 +31,7 @@ fn in_the_open<'a>(machine: &'a Machine, up: &Up) -> Capture<'a> {
 }
 
 /// Checks that a capture contains only its end marker.
-fn is_empty(capture: Capture<'_>, machine: &Machine) {
+pub(super) fn is_empty(capture: Capture<'_>, machine: &Machine) {
     let path = machine.folder().join("open.pcap");
     fs::write(&path, capture.stop()).expect("the test's folder must be writable");
     let read = [
@@ -123,8 +123,9 @@ fn packets_for_members_are_encrypted_or_not_sent() {
     withstands("-6 rule del pref 30000");
     is_empty(capture, &b);
 
-    // The original settings are restored, and nothing else remains.
+    // The original settings are restored, and only the fence remains.
     b.stop();
+    b.remove_fence();
     assert_eq!(b.host_snapshot(), found);
     b.up();
     b.kill();

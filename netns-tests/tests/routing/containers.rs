@@ -338,6 +338,10 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
 
     host.stop();
     must_connect(&printer, inside, 8080);
+    assert!(
+        !connects(&printer, beyond, 9000),
+        "a stopped node must not leave its machine a router"
+    );
     host.up();
     await_rule(&host, "192.168.9.0/24 masquerade");
     must_connect(&printer, inside, 8080);

@@ -432,12 +432,14 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
         "the resolver must receive both queries"
     );
     assert!(!told.contains("dead.example.org"));
+    user.remove_fence();
     assert!(
         user.host_snapshot() == ground.found[1],
         "the user's host must be restored"
     );
     first.plug();
     first.json(&["down"]);
+    first.remove_fence();
     assert!(
         first.host_snapshot() == ground.found[0],
         "the exit's host must be restored"

@@ -5,6 +5,7 @@ mod broadcast;
 mod clear;
 mod containers;
 mod exits;
+mod fence;
 mod guests;
 mod leaks;
 mod routes;

@@ -25,7 +25,7 @@ fn route(on: &Machine, prefix: &str) -> Value {
         .unwrap_or(Value::Null)
 }
 
-fn await_state(on: &Machine, prefix: &str, state: &str) -> Value {
+pub(super) fn await_state(on: &Machine, prefix: &str, state: &str) -> Value {
     wait_until(
         &format!("{prefix} is {state} on {}", on.name()),
         DEADLINE,
@@ -34,7 +34,7 @@ fn await_state(on: &Machine, prefix: &str, state: &str) -> Value {
 }
 
 /// Lets a router advertise prefixes and the founder approve them.
-fn serve(founder: &Machine, router: &Machine, prefixes: &[(&str, &[&str])]) {
+pub(super) fn serve(founder: &Machine, router: &Machine, prefixes: &[(&str, &[&str])]) {
     for (prefix, words) in prefixes {
         let advertised = router.json(&[&["route", "advertise"], *words].concat());
         assert_eq!(advertised["prefix"], **prefix);
@@ -231,6 +231,8 @@ fn left_as_found(
     };
     router.stop();
     member.stop();
+    router.remove_fence();
+    member.remove_fence();
     is_left(router, &found[0], "stopped");
     is_left(member, &found[1], "stopped");
     // Advertised routes are restored after a restart.
@@ -259,6 +261,7 @@ fn left_as_found(
     router.json(&["route", "withdraw", OFFICE6]);
     founder.json(&["route", "reject", router.name(), OFFICE]);
     router.stop();
+    router.remove_fence();
     is_left(
         router,
         &found[0],
@@ -357,7 +360,7 @@ fn a_member_in_one_vlan_of_an_approved_subnet_reaches_the_others_and_answers_the
     receive_twice_with_mark(&desk, &server).expect("the connection must keep its mark");
     desk.json(&["exit", "use", "none"]);
 
-    desk.configure("[routes]\naccept = []\n");
+    desk.configure(&format!("[routes]\ndirect = ['{all}']\n"));
     desk.json(&["reload"]);
     await_state(&desk, all, "rejected");
     assert_eq!(source_seen(&desk, &server, server_address), desk_address);

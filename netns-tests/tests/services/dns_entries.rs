@@ -161,7 +161,7 @@ fn an_alias_without_a_target_is_reported_until_an_admin_delegates_the_name() {
 }
 
 #[test]
-fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
+fn short_names_of_admins_beat_local_names_and_overtake_a_fast_nxdomain() {
     let lab = Lab::new();
     let [nas, router] = ["nas", "router"].map(|name| lab.machine(name));
     let options = [
@@ -174,7 +174,7 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
         "--no-resolv",
         "--local=/#/",
     ];
-    let record = "--host-record=desktop,office.home.internal,203.0.113.9";
+    let record = "--host-record=desktop,desktop.lan,tv,office.home.internal,203.0.113.9";
     let server = router.start(&[&["dnsmasq", record], &options[..]].concat());
     server
         .wait_stderr(DEADLINE, |text| text.contains("started").then_some(()))
@@ -194,7 +194,9 @@ fn short_names_yield_to_bare_local_names_and_overtake_a_fast_nxdomain() {
             .ok();
         for (name, address) in [
             ("printer", "192.168.9.21"),
-            ("desktop", "203.0.113.9"),
+            ("desktop", "192.168.9.20"),
+            ("desktop.lan", "203.0.113.9"),
+            ("tv", "203.0.113.9"),
             ("nobody", ""),
             ("printer.home.internal", "192.168.9.21"),
         ] {

@@ -1,5 +1,6 @@
 //! HTTPS for mesh names, with real clients. None is told to accept anything.
 
+mod closed_port;
 mod desktop;
 mod protocols;
 mod trust;

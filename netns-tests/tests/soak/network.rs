@@ -60,6 +60,7 @@ impl Network {
             address: vps1.up().v4,
             machine: vps1,
         }];
+        members[0].machine.allow_everything();
         for machine in others {
             let is_admin = ADMINS.contains(&machine.name());
             let role = if is_admin { "admin" } else { "member" };

@@ -255,7 +255,18 @@ fn nginx_learns_the_caller_from_the_proxy_protocol_and_from_https() {
     }
 
     let _ = u
-        .launch(&[], &["publish", "app", "--port", "8081", "--https"], None)
+        .launch(
+            &[],
+            &[
+                "publish",
+                "app",
+                "--port",
+                "8081",
+                "--https",
+                "--identity-headers",
+            ],
+            None,
+        )
         .done(4 * DEADLINE)
         .ok();
     await_healthy(&a, "app");

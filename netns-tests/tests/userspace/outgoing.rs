@@ -453,6 +453,7 @@ fn nothing_bypasses_an_exit_neither_earlier_connections_nor_those_to_the_gateway
 fn an_exit_carries_the_proxys_connections_and_names() {
     let lab = Lab::new();
     let [a, b, outside] = ["a", "b", "outside"].map(|name| lab.machine(name));
+    outside.roam();
     let _server = echo(&outside);
     let [of_a, of_b, target] =
         [&a, &b, &outside].map(|machine| machine.underlay4().unwrap().to_string());

@@ -23,6 +23,11 @@ impl Members {
         })
     }
 
+    /// Whether a node belongs to a user, who chooses its names, and is not an admin.
+    pub(crate) fn is_user_device(&self, node: &NodeId) -> bool {
+        self.ownership_of(node).is_some() && !self.is_admin(node)
+    }
+
     /// The user whose access a node has. `None` also if that user is suspended or removed.
     pub(crate) fn user_of(&self, node: &NodeId) -> Option<Owner> {
         let ownership = self.ownership_of(node).filter(|it| !it.has_lapsed)?;

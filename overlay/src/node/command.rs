@@ -177,6 +177,12 @@ pub enum CommandError {
     /// Another rename would drop a former name that rules still use.
     #[error("the access policy still calls this machine {0}")]
     FormerNameInPolicy(Name),
+    /// A new rule or alias names a service that a user's device or an ephemeral machine has published.
+    #[error(
+        "this would lead callers to {0} on {1}, and a user's device or an ephemeral machine needs a \
+         delegation for that"
+    )]
+    ServiceNotDelegated(Name, Name),
     /// Admins would ignore a request for another name for this many seconds.
     #[error(
         "this machine has just been renamed: try again in {0} s, or rename it on an admin's machine"
@@ -242,6 +248,15 @@ pub enum CommandError {
     /// A user has this name.
     #[error("the user {0} exists already")]
     UserExists(Name),
+    /// A removed user had this name.
+    #[error("a removed user had the name {0}, which rules and accounts on servers may still trust")]
+    FormerUser(Name),
+    /// The user's name comes from a login, so it grants no account.
+    #[error("no admin has approved the user {0}, so that name grants no account")]
+    UserNotApproved(Name),
+    /// The network would get its first user or identity provider without an access policy.
+    #[error("this network has no access policy, so every user would reach every machine")]
+    PolicyNeeded,
     /// This admin belongs to a user who is suspended, removed or logged out.
     #[error("this admin belongs to {0}, who is blocked, so it can only take access away")]
     OwnerBlocked(Name),

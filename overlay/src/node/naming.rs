@@ -40,7 +40,7 @@ pub use guest_removal::GuestRevocation;
 pub use reservations::NameReservation;
 pub(super) use routes::RouteChanges;
 pub use routes::{
-    Consent, ExitChoice, ExitState, ExitView, HostAddresses, HostNetworks, HostRoutes,
+    Consent, ExitChoice, ExitState, ExitView, Fenced, HostAddresses, HostNetworks, HostRoutes,
     RouteRefusal, RouteState, RouteView, RouterView,
 };
 pub use services::{NameStatus, PublishError};

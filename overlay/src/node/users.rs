@@ -45,6 +45,8 @@ pub struct UserQueries<'a> {
 pub struct UserView {
     /// The name.
     pub name: Name,
+    /// Whether an admin has chosen or approved the name.
+    pub is_approved: bool,
     /// Whether an admin has suspended the user.
     pub is_suspended: bool,
     /// The user's account at the identity provider.
@@ -174,6 +176,7 @@ impl UserQueries<'_> {
         let invites = self.node.ledger().invites_for(name);
         Ok(UserView {
             name: name.clone(),
+            is_approved: user.is_approved,
             is_suspended: user.is_suspended,
             login_left_s: user
                 .sso

@@ -104,6 +104,8 @@ mod tests {
             proxies_loopback: false,
             has_https_guard: false,
             sends_proxy_header: false,
+            keeps_port_open: false,
+            sends_identity: false,
         };
         let plain = PublishedService {
             version: None,

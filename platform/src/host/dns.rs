@@ -35,7 +35,11 @@ pub struct ResolverPlan {
     pub zones: Vec<Zone>,
     /// Whether we also resolve all other names.
     pub is_everything: bool,
-    /// The domain to append to short names, after the host's own ones.
+    /// Whether that is needed only to find aliases of the zones. A resolver that uses DNS over TLS
+    /// then keeps the other names, because we would send them unencrypted.
+    #[serde(default)]
+    pub yields_to_tls: bool,
+    /// The domain to append to short names, before the host's own ones.
     #[serde(default)]
     pub search: Option<Zone>,
 }

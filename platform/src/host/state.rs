@@ -7,7 +7,7 @@ use wire::NetworkId;
 use wire::record::AdvertisedRoute;
 use wire::service::Protocol;
 
-use super::{ContainerDns, PortRedirect, ResolverPlan};
+use super::{ContainerDns, Fence, PortRedirect, ResolverPlan};
 use crate::underlay::Bridge;
 
 /// Everything that a node wants from its machine. A starting node fills in one part after the
@@ -113,6 +113,11 @@ pub struct Interface {
 pub struct Routing {
     /// Name of the network.
     pub network: String,
+    /// The protections for the time after the node has ended.
+    pub fence: Fence,
+    /// The subnets of `fence` that are fenced off while the node runs, because it does not accept
+    /// them.
+    pub unaccepted: Vec<IpNet>,
     /// See [`table_number`].
     pub table_number: u32,
     /// The routes. The kill switch lets [`Table::beside`] pass its own routes too.
@@ -120,6 +125,8 @@ pub struct Routing {
     /// Prefixes whose packets may leave only through the mesh interface, except those in
     /// [`Table::beside`].
     pub confined: Vec<IpNet>,
+    /// Addresses in [`Table::beside`] that a member has too. They get only DNS, DHCP and ICMP.
+    pub essential: Vec<IpNet>,
     /// Confined prefixes whose hosts may also connect from outside the mesh. Replies to them take
     /// the same way back.
     pub nearby: Vec<IpNet>,
@@ -169,8 +176,6 @@ pub struct ServerPort {
     pub users: Vec<u32>,
     /// Whether another user has the port, so that no client may reach it.
     pub is_taken: bool,
-    /// Whether the server believes a PROXY header, so that other local users must not reach it.
-    pub believes_header: bool,
 }
 
 /// The content of our routing table. The longest prefix decides.

@@ -80,11 +80,17 @@ pub(super) fn table(name: &str, chains: &[String]) -> String {
 
 /// A base chain that accepts by default. `kind` has the form `TYPE hook HOOK priority PRIORITY`.
 pub(super) fn chain(name: &str, kind: &str, rules: impl IntoIterator<Item = String>) -> String {
+    let hook = format!("type {kind}; policy accept;");
+    regular_chain(name, [hook].into_iter().chain(rules))
+}
+
+/// A chain that only other chains lead to.
+pub(super) fn regular_chain(name: &str, rules: impl IntoIterator<Item = String>) -> String {
     let rules: String = rules
         .into_iter()
         .map(|rule| format!("\t\t{rule}\n"))
         .collect();
-    format!("\tchain {name} {{\n\t\ttype {kind}; policy accept;\n{rules}\t}}\n")
+    format!("\tchain {name} {{\n{rules}\t}}\n")
 }
 
 /// The set of the interfaces that lead only to containers. `None` if there are none, because a set

@@ -18,8 +18,8 @@ use super::changes::Changes;
 use super::nftables::Baseline;
 use super::{forwarding, kill_switch, mark, resolver};
 use crate::host::{
-    Feature, Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch, ResolverPlan,
-    Routing, async_trait,
+    Ending, Feature, Host, HostError, HostState, HostStatus, Interface, Journal, KillSwitch,
+    ResolverPlan, Routing, async_trait,
 };
 use crate::underlay::NetworkChanges;
 use crate::{clock, subprocess};
@@ -144,6 +144,7 @@ impl Host for Reconciler {
                 .map(|link| link.forwarding.refused_routes())
                 .unwrap_or_default(),
             redirects_ports: link.is_some_and(|link| link.forwarding.redirects_ports()),
+            closes_ports: link.is_some_and(|link| link.forwarding.closes_ports()),
             confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
             follows_resolver_plan: self.dns.is_applied(),
@@ -160,21 +161,29 @@ impl Host for Reconciler {
         }
     }
 
-    async fn undo(&mut self, is_restart: bool, journal: &dyn Journal) {
+    async fn undo(&mut self, ending: Ending, journal: &dyn Journal) {
         self.desired.dns = None;
         self.dns.apply(None, journal).await;
-        if let (Some(link), Some(routing)) = (&mut self.link, self.desired.routing.take()) {
-            link.undo_routing(&routing, is_restart, journal).await;
+        let undone = match (&mut self.link, self.desired.routing.take()) {
+            (Some(link), Some(routing)) => {
+                let table = routing.table_number;
+                link.forwarding.revert(table, ending, journal).await
+            }
+            // The changes of the last run are still in place.
+            _ => forwarding::restore(journal, ending).await.map(drop),
+        };
+        if let Err(error) = undone {
+            tracing::warn!("{error}");
         }
     }
 
     async fn recover(
         &mut self,
-        is_restart: bool,
+        ending: Ending,
         journal: &dyn Journal,
     ) -> Vec<Result<&'static str>> {
         let names = resolver::restore(&resolver::System::default(), journal).await;
-        let routes = forwarding::restore(journal, is_restart).await;
+        let routes = forwarding::restore(journal, ending).await;
         let outcomes = [
             ("resolver configuration", names),
             ("forwarding settings", routes),
@@ -182,6 +191,14 @@ impl Host for Reconciler {
         let outcomes =
             outcomes.map(|(part, outcome)| outcome.map(|had_changes| had_changes.then_some(part)));
         outcomes.into_iter().filter_map(Result::transpose).collect()
+    }
+
+    async fn close_fence(&mut self, journal: &dyn Journal) -> Result<()> {
+        forwarding::close_fence(journal).await
+    }
+
+    async fn open_fence(&mut self, network: &str, journal: Option<&dyn Journal>) -> Result<bool> {
+        forwarding::open_fence(network, journal).await
     }
 
     async fn close_kill_switch(&mut self, plan: &KillSwitch) -> Result<()> {
@@ -330,9 +347,7 @@ impl Reconciler {
             }
             (_, None) => Ok(false),
             (Part::Routes, Some(routing)) => {
-                let noted = link
-                    .forwarding
-                    .note_table(Some(routing.table_number), journal);
+                let noted = link.forwarding.note_table(routing.table_number, journal);
                 noted.and(link.hold_routes(routing).await)
             }
             (Part::Firewall, Some(_)) => Ok(link.forwarding.hold_rules(journal).await),
@@ -447,6 +462,7 @@ mod tests {
             servers: vec!["127.0.0.77".parse().unwrap()],
             zones: vec![Zone::new("home.internal").unwrap()],
             is_everything: false,
+            yields_to_tls: false,
             search: None,
         };
         let mut host = Reconciler::default();

@@ -54,6 +54,14 @@ pub fn disable(network: &str) -> Result<()> {
     manager().disable(network)
 }
 
+/// Undoes [`start`] and [`disable`], because this machine has left `network`.
+///
+/// # Errors
+/// A sentence with a solution.
+pub(crate) fn remove(network: &str) -> Result<()> {
+    manager().remove(network)
+}
+
 /// Installs what [`start`] needs below `root`, for the command at `binary` and the daemon beside
 /// it. Returns the paths of the installed files. Starts nothing.
 ///

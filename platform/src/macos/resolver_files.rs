@@ -189,6 +189,7 @@ mod tests {
             servers: vec!["10.7.0.1".parse().unwrap()],
             zones: zones.iter().map(|zone| Zone::new(zone).unwrap()).collect(),
             is_everything: false,
+            yields_to_tls: false,
             search: Zone::new(&format!("short-names.{}", zones[0])),
         }
     }

@@ -21,7 +21,8 @@ use super::resolver::{self, Resolver};
 use super::snapshot::{Changes, Route, Snapshot};
 use super::tun::Link;
 use crate::host::{
-    Feature, Host, HostError, HostState, HostStatus, Journal, KillSwitch, Table, Zone, async_trait,
+    Ending, Feature, Host, HostError, HostState, HostStatus, Journal, KillSwitch, Table, Zone,
+    async_trait,
 };
 use crate::underlay::{NetworkChanges, is_choosable};
 
@@ -163,16 +164,12 @@ impl Host for Portable {
         })
     }
 
-    async fn undo(&mut self, _is_restart: bool, journal: &dyn Journal) {
+    async fn undo(&mut self, _: Ending, journal: &dyn Journal) {
         self.desired = HostState::default();
         self.apply_dns(journal).await;
     }
 
-    async fn recover(
-        &mut self,
-        _is_restart: bool,
-        journal: &dyn Journal,
-    ) -> Vec<Result<&'static str>> {
+    async fn recover(&mut self, _: Ending, journal: &dyn Journal) -> Vec<Result<&'static str>> {
         let restored = self.resolver.restore(journal).await;
         restored
             .map(|had_changes| had_changes.then_some("resolver configuration"))

@@ -31,6 +31,7 @@ async fn name_resolution_rules_are_written_repaired_and_removed_after_a_crash() 
         ]
         .concat(),
         is_everything: false,
+        yields_to_tls: false,
         search: Some(zone("short-names.home.internal")),
     };
     let table = LOCAL_MACHINE.create(nrpt::LOCAL_RULES).unwrap();

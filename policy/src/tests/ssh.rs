@@ -199,3 +199,35 @@ fn mistakes_are_rejected() {
             .is_err()
     );
 }
+
+#[test]
+fn a_name_from_a_login_grants_no_account() {
+    let rules = [("user:*", "tag:server ssh:{user}"), ("user:*", "ssh:git")];
+    let machines = ["nas server", "laptop ~ana", "tower ~deploy?"];
+    let table = compile(&deny_except(&rules), &network(&machines));
+
+    assert_eq!(check(&table, "laptop", "nas", &as_owner("ana")), Ok(()));
+    assert_eq!(check(&table, "tower", "nas", &as_owner("git")), Ok(()));
+    let denial = check(&table, "tower", "nas", &as_owner("deploy"));
+    assert_eq!(denial, Err(LoginDenial::NotApproved));
+
+    let account = "ssh:{user}".parse().unwrap();
+    let answer = table.explain_login("user:*", "nas", &account).unwrap();
+    assert!(!answer.is_allowed && answer.reason.contains("approved"));
+}
+
+#[test]
+fn only_a_client_with_a_server_has_a_grant() {
+    let table = office(&[
+        ("user:*", "same-owner ssh:*"),
+        ("tag:server", "tag:server ssh:root"),
+        ("tag:ci", "tag:server tcp/22"),
+    ]);
+    let machines = table.inventory().machines.iter();
+    let nodes = machines.filter(|it| it.host.is_none());
+    let clients = nodes.filter(|it| table.grants_login_to(it.node));
+
+    let mut names = Vec::from_iter(clients.map(|it| it.name.as_str()));
+    names.sort_unstable();
+    assert_eq!(names, ["desk", "laptop"]);
+}

@@ -112,6 +112,12 @@ impl Authority {
         }
     }
 
+    /// Whether the local network takes precedence for the first label of a name, as a short name.
+    pub(in crate::dns) fn yields_to_local_name(&self, name: &Name) -> bool {
+        let first = lower_case(name).and_then(|labels| labels.first()?.parse().ok());
+        first.is_some_and(|name| self.zone.is_chosen_by_user(&name))
+    }
+
     /// Whether a name of our zone exists, or may exist in a shard that this node does not hold.
     pub(in crate::dns) fn may_exist(&self, name: &Name) -> bool {
         self.unknown(name).is_some() || !matches!(self.find(name), None | Some((_, Entry::Nothing)))

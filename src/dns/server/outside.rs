@@ -104,7 +104,7 @@ impl Server {
         } else {
             None
         };
-        let mut forward = match name_servers {
+        let forward = match name_servers {
             Some((servers, has_fallback)) => Forward {
                 fallback: has_fallback.then_some(usual),
                 ..Forward::to(self.forwarder.with_timeout(servers))
@@ -116,10 +116,6 @@ impl Server {
             None => return Step::Fail(ResponseCode::NXDomain),
         };
 
-        if forwarding.is_served_host(source) && self.precedes_our_short_name(question) {
-            forward.is_part_of_search = true;
-            forward.upstreams.timeout = SHORT_NAME_TIMEOUT;
-        }
         Step::Forward(forward)
     }
 

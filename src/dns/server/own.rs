@@ -5,11 +5,12 @@ use std::rc::Rc;
 
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
+use platform::host::SHORT_NAMES_LABEL;
 
 use super::Server;
 use super::resolve::Step;
 use crate::dns::message::{Request, Transport};
-use crate::dns::resolver::{NoAnswer, Question, Resolved};
+use crate::dns::resolver::{NoAnswer, Question, Resolved, ShortNames};
 
 const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -18,19 +19,27 @@ pub(super) async fn answer(
     server: Rc<Server>,
     Question {
         name,
-        is_short,
+        short_names,
         mut reply,
     }: Question,
 ) {
     tokio::select! {
-        resolved = server.resolve_own(name, is_short) => drop(reply.send(resolved)),
+        resolved = server.resolve_own(name, short_names) => drop(reply.send(resolved)),
         () = reply.closed() => {}
     }
 }
 
 impl Server {
-    async fn resolve_own(&self, name: Name, is_short: bool) -> Resolved {
-        if is_short && let Ok(full) = name.clone().append_domain(self.domain.apex()) {
+    async fn resolve_own(&self, name: Name, short_names: Option<ShortNames>) -> Resolved {
+        // In the search domain, a user's device yields to the local network.
+        let domain = match short_names {
+            Some(ShortNames::Always) => Some(self.domain.apex().clone()),
+            Some(ShortNames::AsConfigured) => {
+                self.domain.apex().prepend_label(SHORT_NAMES_LABEL).ok()
+            }
+            None => None,
+        };
+        if let Some(full) = domain.and_then(|it| name.clone().append_domain(&it).ok()) {
             let addresses = self.addresses(&full).await?;
             if !addresses.is_empty() {
                 return Ok(Some(addresses));

@@ -28,7 +28,7 @@ pub(super) enum Step {
     Fail(ResponseCode),
     /// Ask other members about a service that the zone does not know.
     Members(wire::Name),
-    /// Continue with this full name, unless the local network has the short name.
+    /// Continue with this full name, which a user has chosen, unless the local network has the short name.
     ShortName(Name),
     /// Continue with the target of an alias.
     Alias(Name),
@@ -98,7 +98,11 @@ impl Server {
             .full_name(&question.name)
             .filter(|full| self.may_exist(full, authority))
         {
-            return Step::ShortName(full);
+            return match authority.unknown(&full) {
+                Some(service) => Step::Members(service),
+                None if authority.yields_to_local_name(&full) => Step::ShortName(full),
+                None => Step::Alias(full),
+            };
         }
 
         let mut answer = authority.answer(question);

@@ -1,16 +1,15 @@
-//! Short names: if the local network and the mesh both have a `nas`, the local one wins, unless its
-//! server is silent.
+//! Short names: if the local network and the mesh both have a `nas`, the mesh's wins, unless a user
+//! has chosen that name.
 //!
 //! ```text
-//! search lan short-names.home.internal
+//! search short-names.home.internal lan
 //!
-//! nas.lan                        ─▶ the local server; NXDOMAIN if it does not answer in time
-//! nas.short-names.home.internal  ─▶ an alias of nas.home.internal; NXDOMAIN if the local network has the name
+//! nas.short-names.home.internal      ─▶ an alias of nas.home.internal
+//! printer.short-names.home.internal  ─▶ for a user's device: NXDOMAIN if the local network has the name
+//! nas.lan                            ─▶ the local server
 //! ```
 //!
-//! Both checks are needed. The C library ends its search at a timeout, and musl also at SERVFAIL.
-//! With systemd-resolved, the first query would not reach us, so our domain comes first there. The
-//! C library tries the bare name after all domains.
+//! The C library tries the bare name after all domains.
 
 use std::net::IpAddr;
 
@@ -24,31 +23,6 @@ use crate::dns::limits::SHORT_NAME_TIMEOUT;
 use crate::dns::rules::parse;
 
 impl Server {
-    /// Whether the host may ask `question` for a short name that the mesh is known to have too,
-    /// before it tries our search domain. A query for the full local name looks the same, so this
-    /// must be true as rarely as possible.
-    pub(super) fn precedes_our_short_name(&self, question: &Query) -> bool {
-        if !matches!(question.query_type, RecordType::A | RecordType::AAAA) {
-            return false;
-        }
-        let name = &question.name;
-        let settings = self.forwarder.settings();
-        let Some(ours) = self.position_in(&settings.search) else {
-            return false;
-        };
-        let Some(full) = with_parent(name, self.domain.apex()) else {
-            return false;
-        };
-        let parent = name.base_name().to_ascii().to_ascii_lowercase();
-        let is_parent = |domain: &String| {
-            parent.trim_end_matches('.') == domain && zone_of_search_domain(domain).is_none()
-        };
-        let authority = self.authority();
-        settings.search[..ours].iter().any(is_parent)
-            && authority.unknown(&full).is_none()
-            && self.may_exist(&full, &authority)
-    }
-
     /// Whether the first label of `name` has an address in one of the host's own search domains, or
     /// by itself.
     pub(super) async fn is_local_name(&self, source: IpAddr, name: &Name) -> bool {

@@ -51,6 +51,8 @@ pub(super) fn parse_declared(
         proxies_loopback,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: service.keep_port_open,
+        sends_identity: service.identity_headers,
     };
 
     if service.proxy_protocol {

@@ -8,14 +8,17 @@ use wire::service::Protocol;
 
 use super::Services;
 use crate::health::Listener;
-use crate::proxy::ServiceProxy;
 
 impl Services {
-    /// A warning if the server of a published service is absent, proxied, or exposed without HTTPS.
+    /// A warning if the server of a published service is absent or proxied, or does not learn its callers.
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<Warning> {
         if service.is_https() {
-            return application_warning(service.target.as_ref()?, service.port, &self.proxy);
+            // The host has not followed a new service yet.
+            let will_close = self.closed.is_some() && self.listeners.closes_port_of(service);
+            let unnamed =
+                (!will_close && !service.sends_identity).then_some(Warning::NoIdentityHeaders);
+            return application_warning(service.target.as_ref()?).or(unnamed);
         }
 
         let listener = self.listeners.of(service)?;
@@ -56,9 +59,9 @@ impl Services {
     }
 }
 
-/// Warns if the application of an HTTPS service runs on this machine, and is absent or can be
-/// reached directly.
-fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -> Option<Warning> {
+/// Warns if the application of an HTTPS service runs on this machine, and leaves its port at
+/// 127.0.0.1 free.
+fn application_warning(target: &Target) -> Option<Warning> {
     let port = target.port();
     let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
     if !is_local {
@@ -66,46 +69,14 @@ fn application_warning(target: &Target, https_port: u16, proxy: &ServiceProxy) -
     }
 
     let mut listed = platform::listeners::list(Protocol::Tcp).ok()?;
-    listed.retain(|socket| !socket.is_restricted);
-    let mut sockets: Vec<_> = listed.iter().map(|socket| socket.address).collect();
-    let redirects = proxy
-        .redirects()
-        .into_iter()
-        .filter(|redirect| redirect.protocol == Protocol::Tcp);
-    sockets.extend(redirects.map(|redirect| redirect.published));
-    sockets.retain(|socket| socket.port() == port);
-
-    if sockets.iter().any(|socket| socket.ip().is_unspecified()) {
-        return Some(Warning::HttpsCanBeBypassed {
-            port,
-            address: None,
-        });
-    }
-
-    // This includes our own proxy for another service, but not the one for HTTPS.
-    let other = sockets
-        .iter()
-        .map(|socket| socket.ip().to_canonical())
-        .find(|ip| !ip.is_loopback());
-    if port != https_port
-        && let Some(ip) = other
-    {
-        return Some(Warning::HttpsCanBeBypassed {
-            port,
-            address: Some(ip.to_string()),
-        });
-    }
-
-    let mut loopback: Vec<IpAddr> = sockets
-        .iter()
-        .map(|socket| socket.ip().to_canonical())
+    listed.retain(|socket| !socket.is_restricted && socket.address.port() == port);
+    let bound = listed.iter().map(|it| it.address.ip().to_canonical());
+    let local: Vec<IpAddr> = bound
+        .filter(|ip| ip.is_loopback() || ip.is_unspecified())
         .collect();
-    loopback.retain(IpAddr::is_loopback);
-    if loopback.is_empty() {
+    if local.is_empty() {
         return Some(Warning::ApplicationAbsent { port });
     }
-    loopback
-        .iter()
-        .all(IpAddr::is_ipv6)
-        .then_some(Warning::ApplicationOnlyOnIpv6 { port })
+    let is_only_ipv6 = local.iter().all(|ip| ip.is_ipv6() && ip.is_loopback());
+    is_only_ipv6.then_some(Warning::ApplicationOnlyOnIpv6 { port })
 }

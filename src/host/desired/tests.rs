@@ -42,8 +42,12 @@ impl Host for Stuck {
     fn status(&self) -> HostStatus {
         HostStatus::default()
     }
-    async fn undo(&mut self, _: bool, _: &dyn Journal) {}
-    async fn recover(&mut self, _: bool, _: &dyn Journal) -> Vec<anyhow::Result<&'static str>> {
+    async fn undo(&mut self, _: platform::host::Ending, _: &dyn Journal) {}
+    async fn recover(
+        &mut self,
+        _: platform::host::Ending,
+        _: &dyn Journal,
+    ) -> Vec<anyhow::Result<&'static str>> {
         vec![]
     }
     async fn close_kill_switch(&mut self, _: &KillSwitch) -> anyhow::Result<()> {

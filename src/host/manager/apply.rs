@@ -124,6 +124,7 @@ impl HostManager {
         // Without the redirects, the DNS server must move to port 53.
         self.is_outdated |= self.redirects_ports && !status.redirects_ports;
         self.redirects_ports = status.redirects_ports;
+        self.closes_ports = status.closes_ports;
         self.desired
             .names
             .forwarding
@@ -143,6 +144,7 @@ impl HostManager {
             let _shown_in_status = self.host.apply(&self.desired.state(), directory).await;
             let status = self.host.status();
             self.redirects_ports = status.redirects_ports;
+            self.closes_ports = status.closes_ports;
             let Desired {
                 names,
                 interface,

@@ -6,7 +6,7 @@ use crate::host::RequestError;
 use crate::host::exit::Choice;
 use crate::host::name_service::{self};
 use crate::store::StateDirectory;
-use overlay::{ExitChoice, ExitState, ExitView, Node};
+use overlay::{ExitChoice, Node};
 use platform::host::{Feature, everything};
 use platform::listeners::{self, IncomingConnection};
 use std::net::SocketAddr;
@@ -90,13 +90,7 @@ impl HostManager {
             return Err(RequestError::DomainsNeedDns);
         }
 
-        let is_usable = |exit: &ExitView| {
-            matches!(
-                exit.state,
-                ExitState::Reached | ExitState::Idle | ExitState::Silent
-            )
-        };
-        if choice.exits() == ExitChoice::Fastest && !node.naming().exits().iter().any(is_usable) {
+        if choice.exits() == ExitChoice::Fastest && !node.naming().has_automatic_exit() {
             return Err(RequestError::NoExits);
         }
         Ok(())

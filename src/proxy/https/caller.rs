@@ -88,6 +88,7 @@ mod tests {
         let ana = Owner {
             user: "ana".parse().unwrap(),
             groups: vec![],
+            is_approved: true,
         };
         Arc::make_mut(&mut zone.owners).insert(Ipv6Addr::LOCALHOST, ana.clone());
         assert_eq!(

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -182,8 +183,13 @@ impl Exchange {
         permit: Option<Permit>,
     ) -> Result<Response<Incoming>> {
         let source = self.client.source.ip();
-        let zone = self.application.upstream.common.dialer.zone();
-        rewrite(&mut request, source, Caller::at(source, &zone));
+        let upstream = &self.application.upstream;
+        let caller = Caller::at(source, &upstream.common.dialer.zone());
+        rewrite(
+            &mut request,
+            source,
+            caller.filter(|_| upstream.names_callers.load(Relaxed)),
+        );
 
         let carrier = carrier(&request);
         let shared = lock(&self.shared).clone();

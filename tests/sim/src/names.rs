@@ -141,6 +141,8 @@ pub fn numbered(name: &str, number: u64, sharing: Sharing) -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

@@ -16,7 +16,7 @@ import { Services } from "./pages/services.js";
 import { Settings } from "./pages/settings.js";
 import { Users } from "./pages/users.js";
 import { useLocation } from "./router.js";
-import { hasKey, setPaused, SLOW_INTERVAL_MS, useQuery, useView } from "./server.js";
+import { setPaused, SLOW_INTERVAL_MS, useQuery, useView } from "./server.js";
 import { capitalised } from "./text.js";
 import { Icon, Notice, Page, Waiting } from "./ui/elements.js";
 
@@ -45,13 +45,11 @@ function Console() {
     () => status.data && machines.data && { ...describeNetwork(status.data, machines.data), addOns, error },
     [status.data, machines.data, addOns, error],
   );
-  const limited = "This tab can only view the network. For changes, use the tab that opened the URL of `hopmesh web`.";
   return html`
     <a class="skip button" href="#content">Skip to content</a>
     <${Sidebar} network=${network} pathname=${pathname} />
     <main id="content" tabindex="-1">
-      ${error && html`<${Notice} tone="bad" title="This page is out of date" text=${error} />`}
-      ${!hasKey && html`<${Notice} tone="info" text=${limited} />`}
+      ${error && html`<${Notice} tone="bad" title=${network ? "This page is out of date" : "This page cannot load"} text=${error} />`}
       ${!network && !error && html`<${Waiting} text="Loading" />`}
       <${Network.Provider} value=${network}>
         ${network && html`<${Content} key=${section} section=${section} item=${item} />`}

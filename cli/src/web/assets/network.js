@@ -1,7 +1,7 @@
 // The state that all pages share: the status of this node, and a summary of all machines.
 
 import { createContext, Monitor, Smartphone, useContext } from "/vendor/libraries.js";
-import { hasKey, useView } from "./server.js";
+import { useView } from "./server.js";
 import { delay, duration } from "./text.js";
 
 export const Network = createContext();
@@ -23,7 +23,7 @@ export function describeNetwork(status, summary) {
   const offline = new Set(summary.offline_routers);
   const isAdmin = status.node.roles.includes("admin") && !status.is_revoked;
   // A desktop user may only choose an exit.
-  const canChange = hasKey && !status.is_viewer;
+  const canChange = !status.is_viewer;
   const canAdminister = isAdmin && canChange;
   // Public members of an open network have no guests or routes of their own.
   const canOffer = canChange && !status.is_revoked && !status.node.roles.includes("public");

@@ -9,7 +9,7 @@ export const SLOW_INTERVAL_MS = 6000;
 // The server caches views for this long, so an earlier update could miss a change.
 const CACHE_TTL_MS = 500;
 
-// The key authorizes actions. Unlike a cookie, session storage is not shared with other ports of this host.
+// The key authorizes every request. Unlike a cookie, session storage is not shared with other ports of this host.
 if (location.hash.startsWith("#key=")) {
   sessionStorage.setItem("key", location.hash.slice("#key=".length));
   history.replaceState(null, "", "/");
@@ -19,10 +19,8 @@ const key = sessionStorage.getItem("key");
 const updates = new Map();
 let isPaused = false;
 
-// Whether this tab may do more than view the network.
-export const hasKey = key !== null;
-// `hopmesh` with the options that select this network.
-export const program = await view("program");
+// `hopmesh` with the options that select this network. If this fails, the first view reports the reason.
+export const program = await view("program").catch(() => "hopmesh");
 
 // Keeps a view of web/view.rs up to date. Returns `{data, error}`. `data` is the last reply, also after an error,
 // and until the reply for a new path arrives.
@@ -37,8 +35,7 @@ export function useQuery(name, request = {}, intervalMs = INTERVAL_MS) {
 
 // Runs an action of web/action.rs once. Throws an error with a message for the user.
 export async function act(name, request = {}) {
-  if (!hasKey) throw new Error("Only the tab that opened the URL of `hopmesh web` may see this.");
-  const headers = { "Content-Type": "application/json", "Hopmesh-Key": key };
+  const headers = { "Content-Type": "application/json" };
   const body = JSON.stringify({ [name]: request });
   // With the page's own policy, no-referrer, browsers may send `Origin: null`, which the server rejects.
   const options = { method: "POST", headers, body, referrerPolicy: "same-origin" };
@@ -65,7 +62,8 @@ export function view(path) {
 }
 
 async function send(path, options, messageIfLost) {
-  const response = await fetch(path, options).catch(() => Promise.reject(new Error(messageIfLost)));
+  const headers = { ...options.headers, "Hopmesh-Key": key };
+  const response = await fetch(path, { ...options, headers }).catch(() => Promise.reject(new Error(messageIfLost)));
   if (response.ok) return response.json();
   const isJson = response.headers.get("Content-Type") === "application/json";
   const { error, line } = isJson ? await response.json() : { error: await response.text() };

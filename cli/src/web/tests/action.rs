@@ -38,19 +38,17 @@ fn post(site: &Site, headers: &str, body: &str) -> HttpResponse {
 }
 
 #[test]
-fn the_cookie_alone_changes_nothing() {
+fn nothing_changes_without_the_key() {
     let (revoke, requests) = recording::<api::RevokeRequest, _>(api::RevokeReply::default());
     let daemon = daemon().on(revoke);
     let site = Site::new(daemon.directory());
-    let (cookie, key) = site.secrets();
+    let key = site.open();
     for headers in [
         String::new(),
-        cookie.clone(),
-        key.clone(),
-        format!("{cookie}Hopmesh-Key: \r\n"),
-        format!("{cookie}Hopmesh-Key: {}", cookie.split_once('=').unwrap().1),
-        format!("{cookie}{key}Origin: http://127.0.0.1:1\r\n"),
-        format!("{cookie}{key}Sec-Fetch-Site: same-site\r\n"),
+        "Hopmesh-Key: \r\n".to_owned(),
+        format!("Hopmesh-Key: {}\r\n", site.token.split_once('=').unwrap().1),
+        format!("{key}Origin: http://127.0.0.1:1\r\n"),
+        format!("{key}Sec-Fetch-Site: same-site\r\n"),
     ] {
         assert_eq!(post(&site, &headers, REVOKE).status, 403, "{headers}");
     }
@@ -64,14 +62,13 @@ fn the_cookie_alone_changes_nothing() {
         &site.token,
     ] {
         assert!(
-            !format!("{:?}", site.get(path, &cookie)).contains(digits),
+            !format!("{:?}", site.get(path, "")).contains(digits),
             "{path} must not reveal the key"
         );
     }
-    let both = cookie + &key;
-    let get = site.get("/action", &both);
+    let get = site.get("/action", &key);
     assert_eq!((get.status, get.header("allow")), (405, Some("POST")));
-    assert_eq!(post(&site, &both, REVOKE).status, 200);
+    assert_eq!(post(&site, &key, REVOKE).status, 200);
     assert_eq!(only(&requests).node, "b");
 }
 
@@ -80,8 +77,7 @@ fn oversized_and_malformed_actions_do_not_reach_the_daemon() {
     let (revoke, requests) = recording::<api::RevokeRequest, _>(api::RevokeReply::default());
     let daemon = daemon().on(revoke);
     let site = Site::new(daemon.directory());
-    let (cookie, key) = site.secrets();
-    let both = cookie + &key;
+    let key = site.open();
     let without_base = r#"{"set_policy": {"document": "", "text": ""}}"#;
     for body in [
         "",
@@ -93,11 +89,11 @@ fn oversized_and_malformed_actions_do_not_reach_the_daemon() {
         r#"{"revoke": {"name": "b"}}"#,
         without_base,
     ] {
-        assert_eq!(post(&site, &both, body).status, 400, "{body}");
+        assert_eq!(post(&site, &key, body).status, 400, "{body}");
     }
     let padded = |length: usize| REVOKE.to_owned() + &" ".repeat(length - REVOKE.len());
-    assert_eq!(post(&site, &both, &padded(BODY_MAX + 1)).status, 413);
-    assert_eq!(post(&site, &both, &padded(BODY_MAX)).status, 200);
+    assert_eq!(post(&site, &key, &padded(BODY_MAX + 1)).status, 413);
+    assert_eq!(post(&site, &key, &padded(BODY_MAX)).status, 200);
     assert_eq!(only(&requests).node, "b");
 }
 
@@ -105,10 +101,10 @@ fn oversized_and_malformed_actions_do_not_reach_the_daemon() {
 fn an_incomplete_guest_configuration_has_no_qr_code() {
     let daemon = daemon().on(|_: api::AddGuestRequest| Ok(api::AddGuestReply::default()));
     let site = Site::new(daemon.directory());
-    let (cookie, key) = site.secrets();
+    let key = site.open();
     let answer = post(
         &site,
-        &(cookie + &key),
+        &key,
         r#"{"add_guest": {"name": "phone", "full_tunnel": false}}"#,
     );
     let report: Value = serde_json::from_str(&answer.body).unwrap();

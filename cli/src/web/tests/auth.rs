@@ -26,7 +26,7 @@ impl Fixture {
         let path = format!("/?token={}", fixture.token);
         assert_eq!(
             fixture.ask("GET", &path, &[("host", "127.0.0.1:8080")]),
-            Ok(Resource::Cookie)
+            Ok(Resource::Key)
         );
         fixture
     }
@@ -44,11 +44,11 @@ impl Fixture {
         self.auth.judge(&request.body(()).unwrap().into_parts().0)
     }
 
-    /// Sends a request with the valid cookie and these additional headers.
+    /// Sends a request with the valid key and these additional headers.
     fn ask_known(&mut self, path: &str, headers: &[(&str, &str)]) -> Result<Resource, AuthError> {
-        let cookie = self.auth.cookie();
-        let cookie = cookie.split(';').next().unwrap();
-        self.ask("GET", path, &[&[("cookie", cookie)], headers].concat())
+        let location = self.auth.location();
+        let key = location.strip_prefix("/#key=").unwrap();
+        self.ask("GET", path, &[&[("hopmesh-key", key)], headers].concat())
     }
 }
 
@@ -77,12 +77,12 @@ fn the_token_is_long_and_works_once() {
             "{wrong}"
         );
     }
-    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
+    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Key));
     assert_eq!(fixture.ask("GET", &path, &[HERE]), Err(AuthError::Used));
     assert_eq!(
         fixture.ask_known(&path, &[HERE]),
         Err(AuthError::Used),
-        "a used token must be rejected even with the cookie"
+        "a used token must be rejected even with the key"
     );
 }
 
@@ -103,39 +103,34 @@ fn a_request_rejected_for_another_reason_does_not_consume_the_token() {
         fixture.ask("GET", &path, &[HERE, ("origin", "http://evil.example")]),
         Err(AuthError::Origin)
     );
-    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Cookie));
+    assert_eq!(fixture.ask("GET", &path, &[HERE]), Ok(Resource::Key));
 }
 
 #[test]
-fn every_resource_requires_the_cookie() {
+fn everything_but_the_files_requires_the_key() {
     let mut fixture = Fixture::opened();
     for (path, resource) in [
         ("/", file("/")),
         ("/machines/nas", file("/")),
         ("/assets/style/base.css", file("/assets/style/base.css")),
         ("/assets/main.js", file("/assets/main.js")),
+    ] {
+        assert_eq!(fixture.ask("GET", path, &[HERE]), Ok(resource));
+    }
+
+    let token = fixture.token.clone();
+    for (path, resource) in [
+        ("/view/program", Resource::Program),
         ("/view/status", Resource::View(View::Reply(Call::Status))),
         ("/view/status?x", Resource::View(View::Reply(Call::Status))),
     ] {
         assert_eq!(fixture.ask_known(path, &[HERE]), Ok(resource));
-        assert_eq!(fixture.ask("GET", path, &[HERE]), Err(AuthError::Cookie));
-        for cookie in [
-            "hopmesh-8080=",
-            "hopmesh-8080=0123",
-            "hopmesh-8081=x; a=b",
-            "hopmesh-8080",
-        ] {
-            assert_eq!(
-                fixture.ask("GET", path, &[HERE, ("cookie", cookie)]),
-                Err(AuthError::Cookie),
-                "{cookie}"
-            );
+        assert_eq!(fixture.ask("GET", path, &[HERE]), Err(AuthError::Key));
+        for key in ["", "0123", &token] {
+            let answer = fixture.ask("GET", path, &[HERE, ("hopmesh-key", key)]);
+            assert_eq!(answer, Err(AuthError::Key), "{key}");
         }
     }
-    assert_eq!(
-        fixture.ask_known("/", &[HERE, ("cookie", "theme=dark; hopmesh-80=1")]),
-        Ok(file("/"))
-    );
     for path in [
         "/../etc/passwd",
         "/assets/../auth.rs",
@@ -152,15 +147,9 @@ fn every_resource_requires_the_cookie() {
     }
     assert_eq!(
         fixture.ask("GET", "/nothing", &[HERE]),
-        Err(AuthError::Cookie),
+        Err(AuthError::Key),
         "an unauthorized request must not learn which paths exist"
     );
-    let cookie = fixture.auth.cookie();
-    assert!(
-        cookie.contains("HttpOnly") && cookie.contains("SameSite=Strict"),
-        "{cookie}"
-    );
-    assert!(!cookie.contains(&fixture.token));
 }
 
 #[test]
@@ -199,7 +188,7 @@ fn only_loopback_host_headers_are_accepted() {
 }
 
 #[test]
-fn cross_origin_requests_are_rejected_despite_the_cookie() {
+fn cross_origin_requests_are_rejected_despite_the_key() {
     let mut fixture = Fixture::opened();
     let fine = [
         ("origin", "http://127.0.0.1:8080"),

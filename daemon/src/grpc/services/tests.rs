@@ -387,6 +387,8 @@ fn publish_requests_become_published_services() {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     };
     assert_eq!(
         parse_publish(plain.clone()).unwrap(),

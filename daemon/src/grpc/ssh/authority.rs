@@ -22,7 +22,8 @@ use wire::user::{SshCredentials, UserRefusal};
 const LIFETIME: Duration = Duration::from_secs(60);
 /// Certificates that are remembered. One client causes at most 650 within their lifetime.
 const ISSUED_MAX: usize = 8192;
-/// What a login with an ordinary key may do, unless sshd's configuration forbids it.
+/// What a login with an ordinary key may do. Only root can examine the account, so `hopmesh ssh
+/// authorize` restricts a login that gets no shell.
 const EXTENSIONS: [&str; 5] = [
     "permit-X11-forwarding",
     "permit-agent-forwarding",

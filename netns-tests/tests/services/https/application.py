@@ -1,5 +1,5 @@
-"""Usage: PORT [PEM]. A careless web application on 127.0.0.1 that prints and returns each request. With PEM, it uses TLS."""
-import http.server, ssl, sys, threading
+"""Usage: PORT [PEM]. A careless web application on $LISTEN or 127.0.0.1 that prints and returns each request. With PEM, it uses TLS."""
+import http.server, os, ssl, sys, threading
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -25,7 +25,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s" % (len(text), text))
 
 
-server = http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler)
+server = http.server.ThreadingHTTPServer((os.environ.get("LISTEN", "127.0.0.1"), int(sys.argv[1])), Handler)
 if sys.argv[2:]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(sys.argv[2])

@@ -6,14 +6,15 @@ use crate::node::AccessQueries;
 use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
 use ledger::{Decision, Item, Setback};
-use policy::{Comparer, Inventory, RegoResults, Table, files};
+use policy::{Comparer, Document, Inventory, RegoResults, Table, files};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::EntryId;
 use wire::credential::TAGS_MAX;
 use wire::policy::CompressedFiles;
 use wire::policy::PolicyFiles;
-use wire::{ChunkId, Name};
+use wire::{ChunkId, Name, NodeId};
 
 impl AccessCommands<'_> {
     /// Keeps the compiled policy from now on, even in a network without one, for a caller that asks
@@ -39,6 +40,7 @@ impl AccessCommands<'_> {
         }
 
         let decision = self.node.access().version(files, parents)?;
+        self.confirm_owners(self.added_services(files), now)?;
         let repeated = self.node.access().repeated_by(files);
         let entry = self.node.command(
             |membership, context| {
@@ -50,6 +52,43 @@ impl AccessCommands<'_> {
         )?;
         self.node.run_access(now);
         Ok(ChunkId(entry.0))
+    }
+
+    /// The service names that `files` add to the rules.
+    fn added_services(&self, files: &PolicyFiles) -> BTreeSet<Name> {
+        let known = BTreeSet::from_iter(self.node.access.policy().document.services());
+        let document = Document::parse(files::rules(files)).unwrap_or_default();
+        let added = document.services().filter(|name| !known.contains(name));
+        added.cloned().collect()
+    }
+
+    /// Attests the owners of names that the policy is about to use, because an unconfirmed claim no
+    /// longer counts afterwards. A user could have taken a name in advance, so a user's device needs
+    /// a delegation. So does an ephemeral machine, whose claims are never attested.
+    pub(super) fn confirm_owners(
+        &mut self,
+        added: BTreeSet<Name>,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        let members = self.node.members();
+        let needs_delegation =
+            |node: &NodeId| members.is_user_device(node) || members.is_ephemeral(node);
+        for name in &added {
+            if let Some(ownership) = self.node.naming.ownership(name, members)
+                && ownership.hosts.is_none()
+                && !ownership.holder.is_delegated
+                && needs_delegation(&ownership.holder.node)
+            {
+                let machine = members.name_of(&ownership.holder.node);
+                return Err(CommandError::ServiceNotDelegated(name.clone(), machine));
+            }
+        }
+
+        for name in added {
+            self.node
+                .with_naming(|naming, context| naming.attest_owner(name, context), now);
+        }
+        Ok(())
     }
 
     /// Signs and publishes a version of the policy with the result of `change`, unless that changes

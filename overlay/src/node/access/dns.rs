@@ -33,12 +33,8 @@ impl AccessCommands<'_> {
         }
 
         let changed = change.apply(&files)?;
-        // From now on, an unconfirmed claim to the target does not count.
-        if let Change::Add(_, Value::Cname(target)) = &change
-            && let Some(name) = target.reserved_name()
-        {
-            self.node
-                .with_naming(|naming, context| naming.attest_owner(name, context), now);
+        if let Change::Add(_, Value::Cname(target)) = &change {
+            self.confirm_owners(target.reserved_name().into_iter().collect(), now)?;
         }
         self.change_files(|_| changed, now).map(drop)
     }

@@ -20,7 +20,12 @@ impl LoginCommands<'_> {
         provider: Option<&Provider>,
         now: Instant,
     ) -> Result<(), CommandError> {
+        self.node.membership.must_be_admin()?;
         provider.map(Provider::check).transpose()?;
+        if provider.is_some() && self.node.logins().settings().provider.is_none() {
+            self.node.users().must_have_policy()?;
+        }
+
         let text = provider.map(sso::text_of).unwrap_or_default();
         self.replace_file(PROVIDER_FILE, &text, now).map(drop)
     }

@@ -16,15 +16,15 @@ use crate::limits::{ROOT_KEY_LOAN_FOR_DUTIES, ROOT_KEY_LOAN_FOR_INVITE};
 use crate::node::{CommandError, Selected};
 use crate::state::StateFile;
 
-/// The root key, while it is lent.
+/// The root key, while it is lent. It is boxed, because a move would leave a copy behind.
 #[derive(Default)]
 pub(super) struct Loans {
     /// For the command that is running.
-    for_command: Option<SigningKey>,
+    for_command: Option<Box<SigningKey>>,
     /// Only for certificates and the address pools of admins, until this time.
-    for_duties: Option<(SigningKey, Instant)>,
+    for_duties: Option<(Box<SigningKey>, Instant)>,
     /// Only for the machines that join with these invites.
-    for_invites: Vec<(InviteId, SigningKey, Instant)>,
+    for_invites: Vec<(InviteId, Box<SigningKey>, Instant)>,
 }
 
 impl Loans {
@@ -65,7 +65,7 @@ impl Membership {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
-        let lent = self.loans.for_command.as_ref();
+        let lent = self.loans.for_command.as_deref();
         self.members
             .network
             .root
@@ -78,11 +78,12 @@ impl Membership {
     pub(crate) fn root_key_for_duties(&self, now: Instant) -> Option<&SigningKey> {
         let kept = self.loans.for_duties.as_ref();
         let kept = kept.filter(|(_, until)| now < *until && !self.is_revoked);
-        self.root_key().ok().or(kept.map(|(key, _)| key))
+        self.root_key().ok().or(kept.map(|(key, _)| &**key))
     }
 
     pub(crate) fn lend_root_key(&mut self, keys: &[RecoveryKey]) -> Result<(), CommandError> {
-        self.loans.for_command = Some(RecoveryKey::recover(keys, &self.members.id())?);
+        let key = RecoveryKey::recover(keys, &self.members.id())?;
+        self.loans.for_command = Some(Box::new(key));
         Ok(())
     }
 
@@ -109,7 +110,11 @@ impl Membership {
         self.with_loan(loan.map(|(_, key, _)| key.clone()), work)
     }
 
-    fn with_loan<T>(&mut self, key: Option<SigningKey>, work: impl FnOnce(&mut Self) -> T) -> T {
+    fn with_loan<T>(
+        &mut self,
+        key: Option<Box<SigningKey>>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         let before = std::mem::replace(&mut self.loans.for_command, key);
         let result = work(self);
         self.loans.for_command = before;
@@ -180,7 +185,7 @@ impl Membership {
         if was_revoked {
             self.readmit_oneself(&root, context)?;
         }
-        self.with_loan(Some(root.clone()), |this| {
+        self.with_loan(Some(Box::new(root.clone())), |this| {
             this.appoint_oneself(&own, context)
         })?;
 

@@ -348,6 +348,13 @@ impl NamingQueries<'_> {
         self.node.naming.routes(self.node.members())
     }
 
+    /// Whether there is an exit that an admin runs or has approved.
+    #[must_use]
+    pub fn has_automatic_exit(self) -> bool {
+        let mut exits = self.node.naming.automatic_exits(self.node.members());
+        exits.next().is_some()
+    }
+
     /// Finds the node that a user wants as the exit.
     ///
     /// # Errors

@@ -93,11 +93,9 @@ impl NamingCommands<'_> {
             &self.node.peering,
             &self.node.transport.peers,
         );
-        let alias_targets = dns.alias_targets().collect();
         self.node.naming.handle_reservations(
             Reservations {
                 in_rules,
-                alias_targets,
                 lacks_policy,
                 for_hosts,
             },

@@ -20,23 +20,24 @@ mod exit;
 mod faults;
 mod host;
 mod routers;
+mod view;
 
 pub use consent::{Consent, HostNetworks};
 pub use exit::{ExitChoice, ExitState, ExitView};
-pub use host::{HostAddresses, HostRoutes};
+pub use host::{Fenced, HostAddresses, HostRoutes};
+pub use view::{RouteView, RouterView};
 
 use super::{Context, Naming};
-use crate::members::{Members, Property};
+use crate::members::Members;
 use crate::node::Event;
-use crate::peer::ConnectState;
-use crate::tables::Routes;
+use crate::tables::{NO_PEER, Routes};
 use ipnet::IpNet;
 use policy::routes::Rules;
-use problem::{Problem, RoleReason};
+use problem::RoleReason;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::record::{AdvertisedRoute, Content, ForwardingFault, Key};
-use wire::{Kind, Name, NodeId, Record};
+use wire::{Kind, NodeId, Record};
 
 /// The state of a route to a prefix on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +58,9 @@ pub enum RouteRefusal {
     /// The configuration excludes it.
     #[error("`routes.accept` in the configuration excludes it")]
     NotAccepted,
+    /// The owner wants to reach it without the mesh.
+    #[error("`routes.direct` in the configuration contains it")]
+    Direct,
     /// This machine is a public member, and its owner has not asked for routes.
     #[error("a machine that joined with a public link accepts only the routes in `routes.accept`")]
     PublicMember,
@@ -69,40 +73,6 @@ pub enum RouteRefusal {
     /// This machine reaches all of it without the mesh, or it overlaps with another mesh.
     #[error("it overlaps with {0}, to which this machine is connected")]
     Local(IpNet),
-}
-
-/// A prefix that a node is a router for, or wants to be.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RouteView {
-    /// The prefix.
-    pub prefix: IpNet,
-    /// The state of the route on this machine.
-    pub state: RouteState,
-    /// Whether packets to it are dropped because it has no usable router.
-    pub is_blocked: bool,
-    /// The router of a wider prefix that carries its packets, because none of its own answers.
-    pub cover: Option<Name>,
-    /// Its routers, ordered by id.
-    pub routers: Vec<RouterView>,
-}
-
-/// A router of a prefix.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RouterView {
-    /// The node.
-    pub node: NodeId,
-    /// Its name.
-    pub name: Name,
-    /// The route that it advertises; `None` if it does not advertise one.
-    pub offer: Option<AdvertisedRoute>,
-    /// Whether an admin has approved it.
-    pub is_approved: bool,
-    /// Whether an admin has declined it, so that it no longer waits for an approval.
-    pub is_declined: bool,
-    /// Its place among the routers that admins prefer, starting with 0.
-    pub rank: Option<usize>,
-    /// Why it cannot forward the prefix.
-    pub problem: Option<Problem>,
 }
 
 /// Advertised routes, and what this node has decided about them.
@@ -218,6 +188,9 @@ impl Subnets {
 
     /// Why this machine does not accept a prefix.
     fn refusal_of(&self, prefix: &IpNet) -> Option<RouteRefusal> {
+        if self.consent.is_direct(prefix) {
+            return Some(RouteRefusal::Direct);
+        }
         if !self.consent.accepts(prefix) {
             return Some(
                 match (self.consent.accept.is_some(), self.consent.is_public) {
@@ -227,12 +200,16 @@ impl Subnets {
                 },
             );
         }
+        self.conflict_of(prefix).map(RouteRefusal::Local)
+    }
+
+    /// The network of this machine that takes a whole prefix from the mesh.
+    fn conflict_of(&self, prefix: &IpNet) -> Option<IpNet> {
         // Two meshes never share a subnet, or an admin of one could take addresses from the other.
         let is_mesh =
             |other: &IpNet| !self.consent.networks.local.contains(other) && !self.is_offered(other);
         self.rivals_of(*prefix)
             .find(|other| other.contains(prefix) || is_mesh(other))
-            .map(RouteRefusal::Local)
     }
 }
 
@@ -389,7 +366,6 @@ impl Naming {
             self.add_subnets(routes, context);
         }
         self.subnets.has_choice = routes.routers.iter().any(|routers| routers.len() > 1)
-            || self.has_nested_routes()
             || self
                 .subnets
                 .exit_choice
@@ -450,151 +426,32 @@ impl Naming {
             .map(|offer| offer.prefix)
             .collect();
 
+        // Neither an exit nor the router of a wider subnet carries the packets of these.
+        let HostRoutes {
+            blocked,
+            unaccepted,
+            ..
+        } = &self.subnets.emitted;
+        let closed = blocked.iter().chain(unaccepted);
+        for prefix in closed.filter(|it| !context.own().is_of_network(it)) {
+            routes.table.insert(*prefix, NO_PEER);
+            routes.subnets.insert(*prefix, routes.routers.len());
+            routes.routers.push(vec![]);
+        }
+
         self.add_exits(routes, context);
         for (prefix, state) in &self.subnets.states {
             let RouteState::Active(node) = state else {
                 continue;
             };
-            let cover = self.cover_of(prefix);
-            let Some(router) = position(cover.as_ref().map_or(node, |(_, router)| router)) else {
+            let Some(router) = position(node) else {
                 continue;
             };
 
             routes.table.insert(*prefix, router);
             routes.subnets.insert(*prefix, routes.routers.len());
-            let prefixes = cover.iter().map(|(wider, _)| wider).chain([prefix]);
-            let approved = prefixes.filter_map(|it| routers.get(it)).flatten();
+            let approved = routers.get(prefix).into_iter().flatten();
             routes.routers.push(approved.filter_map(position).collect());
-        }
-    }
-
-    pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
-        let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
-        let approved = members.with(Property::Prefixes).map(|claims| claims.node);
-        let nodes: BTreeSet<NodeId> = approved
-            .chain(self.subnets.offers.keys().copied())
-            .collect();
-        for claims in nodes.iter().filter_map(|node| members.credentials(node)) {
-            let offers = self.subnets.offers.get(&claims.node).into_iter().flatten();
-            let offered = offers
-                .filter(|offer| !offer.is_exit())
-                .map(|offer| offer.prefix);
-            // List offers that no admin has approved, and approvals that the node does not offer.
-            let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
-            for prefix in prefixes {
-                let is_approved = claims.prefixes.contains(&prefix);
-                let machine = members.ledger.machine_id(&claims.node);
-                views.entry(prefix).or_default().push(RouterView {
-                    node: claims.node,
-                    name: claims.name.clone(),
-                    offer: self.subnets.offer(&claims.node, &prefix),
-                    is_approved,
-                    is_declined: !is_approved && self.subnets.rules.is_declined(prefix, &machine),
-                    rank: self.rank(&prefix, &claims.node, members),
-                    problem: self.router_problem(&claims.node, &claims.name, &prefix),
-                });
-            }
-        }
-
-        let view = |(prefix, routers)| {
-            // Only approved prefixes have a state.
-            let state = self
-                .subnets
-                .states
-                .get(&prefix)
-                .cloned()
-                .unwrap_or(RouteState::PendingApproval);
-            RouteView {
-                prefix,
-                state,
-                is_blocked: self.subnets.emitted.blocked.contains(&prefix),
-                cover: self
-                    .cover_of(&prefix)
-                    .map(|(_, router)| members.name_of(&router)),
-                routers,
-            }
-        };
-        views.into_iter().map(view).collect()
-    }
-
-    /// One problem for each subnet around this machine that it cannot reach, because the mesh takes
-    /// it and no router answers.
-    pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
-        let is_silent = |node: &NodeId| {
-            context.peers.get(node).is_some_and(|peer| {
-                !peer.is_connected() && peer.connect_state != ConnectState::Idle
-            })
-        };
-        let is_lost = |(prefix, state): &(&IpNet, &RouteState)| match state {
-            RouteState::Active(router) => is_silent(router) && self.cover_of(prefix).is_none(),
-            RouteState::PendingApproval => self.subnets.emitted.blocked.contains(prefix),
-            RouteState::Serving | RouteState::Rejected(_) => false,
-        };
-
-        let is_around = |prefix: &&IpNet| {
-            self.subnets.is_nearby(prefix) && self.subnets.refusal_of(prefix).is_none()
-        };
-        let lost = self
-            .subnets
-            .states
-            .iter()
-            .filter(is_lost)
-            .map(|(prefix, _)| prefix)
-            .filter(is_around);
-
-        let problem = |prefix: &IpNet| Problem::LocalSubnetUnreachable {
-            prefix: prefix.to_string(),
-            accept: self.subnets.consent.accepted_without(prefix),
-        };
-        lost.map(problem).collect()
-    }
-
-    /// One problem for each approved prefix that is rejected, unless the owner does not want it.
-    pub(crate) fn refused_routes(&self, context: Context<'_>) -> Vec<Problem> {
-        self.subnets
-            .states
-            .iter()
-            .filter_map(|(prefix, state)| match state {
-                RouteState::Rejected(RouteRefusal::NotAccepted | RouteRefusal::PublicMember)
-                | RouteState::Active(_)
-                | RouteState::Serving
-                | RouteState::PendingApproval => None,
-                RouteState::Rejected(RouteRefusal::PublicAddresses) => {
-                    Some(Problem::PublicRouteRejected {
-                        prefix: prefix.to_string(),
-                        accept: self.subnets.consent.accepted_with(prefix),
-                    })
-                }
-                // A laptop at home reaches the subnet of its server without the mesh.
-                RouteState::Rejected(RouteRefusal::Local(other))
-                    if self.subnets.consent.networks.local.contains(other)
-                        && !self.is_router_elsewhere(prefix, context) =>
-                {
-                    None
-                }
-                RouteState::Rejected(refusal) => Some(Problem::RouteRejected {
-                    prefix: prefix.to_string(),
-                    reason: refusal.to_string(),
-                }),
-            })
-            .collect()
-    }
-
-    /// Whether the router of a prefix is connected, and not in one of this machine's local networks.
-    fn is_router_elsewhere(&self, prefix: &IpNet, context: Context<'_>) -> bool {
-        let router = self.best_router(prefix, None, context);
-        let peer = router.and_then(|router| context.peers.get(&router));
-        let local = &self.subnets.consent.networks.local;
-        let is_local = |ip| local.iter().any(|network| network.contains(&ip));
-        match peer
-            .filter(|it| it.is_connected())
-            .and_then(|it| it.paths.primary())
-        {
-            Some(nat::Remote::Udp { address, .. }) => {
-                wire::address::is_internet(address.ip()) && !is_local(address.ip())
-            }
-            Some(nat::Remote::Circuit(_)) => true,
-            Some(nat::Remote::Stream(_)) | None => false,
         }
     }
 }

@@ -39,7 +39,7 @@ pub enum PublishError {
     GuestName(Name),
     /// The name belongs to a DNS record or its target, or is reserved for other hosts.
     #[error(
-        "{0} is the name of a DNS record, of its target, or of a workload that this machine may \
+        "{0} is reserved by the policy, by a DNS record, or for a workload that this machine may \
          not host: choose another name for the service, or ask an admin to delegate it"
     )]
     ReservedName(Name),

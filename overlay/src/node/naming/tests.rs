@@ -45,6 +45,8 @@ fn service(text: &str) -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

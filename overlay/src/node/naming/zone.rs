@@ -26,6 +26,7 @@ pub(super) struct ZoneState {
     /// The names and the users of all members, and the [`Members::version`] at which they were collected.
     names: MemberNames,
     owners: Arc<BTreeMap<Ipv6Addr, Owner>>,
+    user_devices: Arc<BTreeSet<NodeId>>,
     names_version: Option<u64>,
     /// The round trips that the zone uses. Small changes do not update them.
     round_trips: BTreeMap<NodeId, Duration>,
@@ -40,6 +41,7 @@ impl ZoneState {
             made: None,
             names: MemberNames::default(),
             owners: Arc::default(),
+            user_devices: Arc::default(),
             names_version: None,
             round_trips: BTreeMap::new(),
             next_round_trips: now,
@@ -57,6 +59,9 @@ impl ZoneState {
         if std::mem::replace(&mut self.names_version, version) != version {
             self.names = MemberNames::new(context.members.iter().filter(|_| !context.is_revoked));
             self.owners = Arc::new(context.members.users_by_address());
+            let nodes = context.members.iter().map(|claims| claims.node);
+            let devices = nodes.filter(|node| context.members.is_user_device(node));
+            self.user_devices = Arc::new(devices.collect());
         }
     }
 
@@ -148,6 +153,7 @@ impl Naming {
         });
         zone.known = known;
         zone.owners = self.zone.owners.clone();
+        zone.user_devices = self.zone.user_devices.clone();
         zone.ipv4_only = ipv4_only(context);
         zone.former_names = former_names(context.members, unix_s);
         zone.former_names
@@ -180,6 +186,7 @@ impl Naming {
         };
         let mut zone = self.services.zone_of((!is_of_node).then_some(name), inputs);
         zone.serial = self.zone.current.serial;
+        zone.user_devices = self.zone.user_devices.clone();
         zone.ipv4_only = ipv4_only(context);
         Arc::new(zone)
     }

@@ -14,7 +14,7 @@
 //! the secret: the responder uses it only if it knows the one that the initiation names, and the
 //! initiator recognizes from the response which secret was used. So no session is lost through a
 //! restart, packet loss or simultaneous handshakes. But packets wait for a session with the secret:
-//! see [`may_carry_packets`].
+//! see [`Peer::may_carry_packets`].
 
 use super::{Context, Transport};
 use crate::drops::DropReason;
@@ -24,16 +24,11 @@ use std::time::{Duration, Instant};
 use wire::NodeId;
 use wire::control::Message;
 
-/// Whether we may send packets in the current session with a peer.
-pub(super) fn may_carry_packets(peer: &Peer) -> bool {
-    peer.is_post_quantum() == Some(true)
-}
-
 /// Notes that a new session encrypts.
 pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
     peer.secrecy.renew();
     if peer.supports_ml_kem() {
-        peer.secrecy.note_session(may_carry_packets(peer), now);
+        peer.secrecy.note_session(peer.may_carry_packets(), now);
     }
 }
 

@@ -3,8 +3,8 @@
 //! This is the only state that all components of peering share: sending needs the session and path
 //! of a peer, the first hop of a circuit, and the queue of outputs.
 
+use super::PeeringOutput;
 use super::circuit::table::CircuitTable;
-use super::{PeeringOutput, secrecy};
 use crate::drops::DropReason;
 use crate::fastpath::Destination;
 use crate::node::Output;
@@ -167,7 +167,7 @@ impl Transport {
     /// Whether there is a session for packets to a peer, and a path whose first hop we reach.
     pub(crate) fn can_send(&self, peer: &Peer) -> bool {
         peer.is_connected()
-            && secrecy::may_carry_packets(peer)
+            && peer.may_carry_packets()
             && peer
                 .primary_circuit()
                 .is_none_or(|label| self.first_hop(label).is_some())
@@ -199,7 +199,7 @@ impl Transport {
             // Just after a change of the path, packets are still shaped over the former one.
             let others = peer.shaping.alternatives.iter().chain(&peer.shaping.paths);
             let session = peer.sessions.current();
-            let for_packets = if secrecy::may_carry_packets(peer) {
+            let for_packets = if peer.may_carry_packets() {
                 session
             } else {
                 None

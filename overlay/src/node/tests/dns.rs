@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const SETTLE: Duration = Duration::from_secs(20);
 
-fn change(lab: &mut Lab, at: usize, change: Change) -> Result<(), CommandError> {
+pub(super) fn change(lab: &mut Lab, at: usize, change: Change) -> Result<(), CommandError> {
     lab.command(at, |node, now| node.access_mut().change_dns(change, now))?;
     lab.run(Duration::from_secs(1));
     Ok(())

@@ -272,9 +272,56 @@ fn the_next_exit_takes_over_within_five_seconds_until_the_first_returns() {
     assert!(!is_answered(&mut lab, 1, 2, SITES[0]));
 }
 
+fn approve(lab: &mut Lab, exit: &str, is_approved: bool) {
+    lab.command(0, |node, now| {
+        node.naming_mut().approve_exit(exit, is_approved, now)
+    })
+    .unwrap();
+    lab.run(SECOND);
+}
+
+#[test]
+fn the_fastest_exit_is_one_that_an_admin_runs_or_has_approved() {
+    let mut lab = with_two_exits(|_| ExitChoice::Fastest);
+    assert!(stays(&mut lab, 2, SITES[0]));
+    assert!(lab.problems(2).join("").contains("exit approve"));
+
+    approve(&mut lab, "d", true);
+    assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
+    approve(&mut lab, "d", false);
+    assert!(stays(&mut lab, 2, SITES[0]));
+
+    offer(&mut lab, 0, &["0.0.0.0/0"]);
+    assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(0));
+}
+
+#[test]
+fn an_exit_does_not_open_the_networks_around_it() {
+    let mut lab = Lab::with(&["b", "c"]);
+    offer(&mut lab, 1, &["0.0.0.0/0", "::/0"]);
+    choose(&mut lab, 2, Some(1));
+    let nets = |all: &[&str]| all.iter().map(|it| it.parse().unwrap()).collect();
+    let networks = HostNetworks {
+        local: nets(&["21.9.9.0/24", "2a00:9::/64"]),
+        routed: nets(&["2a00:9::/56", "2a00::/16", "21.1.2.0/24"]),
+        ..HostNetworks::default()
+    };
+    lab.command(1, |node, _| {
+        node.naming_mut().handle_host_networks(networks, None)
+    });
+
+    for neighbour in ["21.9.9.1", "2a00:9::1", "2a00:9:0:7::1"] {
+        assert_eq!(came_by(&mut lab, 2, neighbour), None, "{neighbour}");
+        assert!(!is_answered(&mut lab, 1, 2, neighbour), "{neighbour}");
+    }
+    assert_eq!(SITES.map(|site| came_by(&mut lab, 2, site)), [Some(1); 2]);
+}
+
 #[test]
 fn the_fastest_exit_is_replaced_when_it_fails_and_its_successor_stays() {
     let mut lab = with_two_exits(|_| ExitChoice::Fastest);
+    approve(&mut lab, "b", true);
+    approve(&mut lab, "d", true);
     let first = came_by(&mut lab, 2, SITES[0]).unwrap();
     let second = if first == 1 { 3 } else { 1 };
     lab.machines[first].is_up = false;
@@ -302,13 +349,6 @@ fn only_approved_exits_carry_traffic_once_an_admin_requires_that() {
             node.naming_mut().require_exit_approval(true, now)
         })
     };
-    let approve = |lab: &mut Lab, is_approved| {
-        lab.command(0, |node, now| {
-            node.naming_mut().approve_exit("d", is_approved, now)
-        })
-        .unwrap();
-        lab.run(SECOND);
-    };
     assert!(require(&mut lab, 1).is_err(), "b is no admin");
 
     require(&mut lab, 0).unwrap();
@@ -325,9 +365,9 @@ fn only_approved_exits_carry_traffic_once_an_admin_requires_that() {
         Err(CommandError::ExitNotApproved("b".parse().unwrap()))
     );
 
-    approve(&mut lab, true);
+    approve(&mut lab, "d", true);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
-    approve(&mut lab, false);
+    approve(&mut lab, "d", false);
     assert!(stays(&mut lab, 2, SITES[0]));
 }
 

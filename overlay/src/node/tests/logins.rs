@@ -1,6 +1,7 @@
 //! Single sign-on: who gets in. `ends` has the end of a login, and `workloads` CI jobs and pods.
 
 mod ends;
+mod names;
 mod provider;
 mod workloads;
 
@@ -63,6 +64,7 @@ fn settings() -> Provider {
 impl Company {
     fn new() -> Self {
         let mut lab = Lab::with_two_admins();
+        lab.allow_everything();
         for admin in [A, B] {
             lab.command(admin, |node, _| node.logins_mut().handle_support());
         }

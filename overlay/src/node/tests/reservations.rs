@@ -48,10 +48,33 @@ fn unpublish(lab: &mut Lab, at: usize) {
 }
 
 #[test]
+fn only_an_admin_gives_a_name_in_a_rule_an_owner() {
+    let mut lab = Lab::with(&["b", "c"]);
+    // Like a hostile member, b ignores the rule when it publishes.
+    lab.machines[1].is_up = false;
+    super::policy::publish(&mut lab, 0, RULE).unwrap();
+    publish(&mut lab, 1, web()).unwrap();
+    lab.machines[1].is_up = true;
+    lab.run(3 * SETTLE);
+    assert_eq!(seen(&lab, 0), None);
+    assert_eq!(
+        publish(&mut lab, 2, web()),
+        Err(PublishError::ReservedName(name("web")))
+    );
+
+    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now))
+        .unwrap();
+    lab.run(SETTLE);
+    assert_eq!(seen(&lab, 2), Some((lab.id(1), vec![lab.id(1)])));
+}
+
+#[test]
 fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
     let mut lab = Lab::with(&["b", "c"]);
-    super::policy::publish(&mut lab, 0, RULE).unwrap();
     publish(&mut lab, 2, web()).unwrap();
+    // The rule comes before the automatic attestation.
+    lab.run(Duration::from_secs(1));
+    super::policy::publish(&mut lab, 0, RULE).unwrap();
     lab.run(SETTLE);
     unpublish(&mut lab, 2);
     lab.restart(0);

@@ -415,6 +415,16 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
 }
 
 #[test]
+fn a_revoked_machine_does_not_send_packets_for_a_subnet_to_its_gateway() {
+    let mut lab = office();
+    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.run(5 * SECOND);
+    let host = &lab.machines[3].host_routes;
+    assert!(host.taken.is_empty());
+    assert_eq!(host.unaccepted, [net(OFFICE)]);
+}
+
+#[test]
 fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let mut lab = office();
     lab.command(3, |node, _| {
@@ -424,7 +434,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     let is_told = |lab: &Lab| {
         lab.problems(3)
             .iter()
-            .any(|it| it.contains("no router for it answers"))
+            .any(|it| it.contains(r#"`routes.direct = ["192.168.9.0/24"]`"#))
     };
     for router in [1, 2] {
         lab.machines[router].is_up = false;
@@ -439,8 +449,18 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
         node.naming_mut()
             .handle_host_networks(lans(&["192.168.9.128/25"]), accept)
     });
+    assert!(is_told(&lab) && lab.machines[3].host_routes.unaccepted.len() == 1);
+
+    let networks = HostNetworks {
+        direct: vec![net("192.168.9.0/24")],
+        ..lans(&["192.168.9.128/25"])
+    };
+    lab.command(3, |node, _| {
+        node.naming_mut().handle_host_networks(networks, None)
+    });
     let host = &lab.machines[3].host_routes;
     assert!(!is_told(&lab) && host.taken.is_empty() && host.blocked.is_empty());
+    assert!(host.fenced.subnets.is_empty());
 }
 
 #[test]
@@ -530,11 +550,7 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
             .handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept)
     });
     let host = &lab.machines[2].host_routes;
-    assert!(
-        host.blocked == [router]
-            && !host.local.contains(&router)
-            && !host.members.contains(&router)
-    );
+    assert!(host.essential == [router] && !host.members.contains(&router));
     assert!(host.members.contains(&other));
     assert!(lab.problems(2)[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
     lab.command(2, |node, _| {
@@ -542,6 +558,8 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
             .handle_host_networks(lans(&["10.7.0.0/24"]), None)
     });
     assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
+    let host = &lab.machines[2].host_routes;
+    assert!(host.blocked.contains(&router) && !host.local.contains(&router));
     let objection =
         |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
     assert!(objection(None).is_some() && objection(Some(vec![net("10.7.0.0/24")])).is_none());

@@ -4,7 +4,6 @@ use super::exit::{came_by, is_answered};
 use super::lab::Lab;
 use crate::CommandError;
 use ipnet::IpNet;
-use problem::RoleReason;
 use std::time::Duration;
 use wire::record::AdvertisedRoute;
 
@@ -19,12 +18,13 @@ fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
-fn advertise(lab: &mut Lab, at: usize, prefix: &str) {
-    let offers = vec![AdvertisedRoute {
+fn advertise(lab: &mut Lab, at: usize, prefixes: &[&str]) {
+    let offer = |prefix: &&str| AdvertisedRoute {
         prefix: net(prefix),
         behind: None,
         is_masqueraded: true,
-    }];
+    };
+    let offers = prefixes.iter().map(offer).collect();
     lab.command(at, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
 }
@@ -33,7 +33,7 @@ fn advertise(lab: &mut Lab, at: usize, prefix: &str) {
 fn with_routers(prefixes: [&str; 2]) -> Lab {
     let mut lab = Lab::with(&NAMES[1..]);
     for (at, prefix) in (1..).zip(prefixes) {
-        advertise(&mut lab, at, prefix);
+        advertise(&mut lab, at, &[prefix]);
         lab.command(0, |node, now| {
             node.approve_route(NAMES[at], net(prefix), now)
         })
@@ -58,31 +58,27 @@ fn prefer(lab: &mut Lab, names: &[&str]) -> Result<(), CommandError> {
 }
 
 #[test]
-fn a_wider_router_carries_a_subnet_only_while_its_own_router_is_off() {
+fn a_wider_router_carries_a_subnet_only_if_an_admin_has_approved_it_for_that_subnet() {
     let mut lab = with_routers([WIDE, NARROW]);
     assert_eq!(came_by(&mut lab, 3, HOST), Some(2));
-    assert!(!is_answered(&mut lab, 1, 3, HOST));
+    let never_reaches_wider = |lab: &mut Lab| {
+        lab.run(20 * SECOND);
+        !moves_to(lab, 1) && !is_answered(lab, 1, 3, HOST)
+    };
 
     lab.machines[2].is_up = false;
-    assert!(moves_to(&mut lab, 1) && is_answered(&mut lab, 1, 3, HOST));
-    let prefix = NARROW.to_owned();
-    let roles = lab.machines[3].node.naming().roles_of(&lab.id(1));
-    assert!(
-        roles.contains(&RoleReason::CoveringRouter { prefix }),
-        "{roles:?}"
-    );
-
+    assert!(never_reaches_wider(&mut lab), "the router is off");
     lab.restart(3);
-    lab.run(20 * SECOND);
-    assert!(
-        moves_to(&mut lab, 1),
-        "a router that has never answered is off too"
-    );
-
+    assert!(never_reaches_wider(&mut lab), "it has never answered");
     lab.restart(2);
-    advertise(&mut lab, 2, NARROW);
-    assert!(moves_to(&mut lab, 2));
-    assert!(!is_answered(&mut lab, 1, 3, HOST));
+    advertise(&mut lab, 2, &[]);
+    assert!(never_reaches_wider(&mut lab), "it advertises nothing");
+
+    advertise(&mut lab, 1, &[WIDE, NARROW]);
+    assert!(never_reaches_wider(&mut lab), "no admin has paired them");
+    lab.command(0, |node, now| node.approve_route("b", net(NARROW), now))
+        .unwrap();
+    assert!(moves_to(&mut lab, 1) && is_answered(&mut lab, 1, 3, HOST));
 }
 
 #[test]
@@ -96,7 +92,7 @@ fn the_preferred_router_is_used_whenever_it_answers() {
     lab.machines[2].is_up = false;
     assert!(moves_to(&mut lab, 1));
     lab.restart(2);
-    advertise(&mut lab, 2, WIDE);
+    advertise(&mut lab, 2, &[WIDE]);
     assert!(
         !moves_to(&mut lab, 2),
         "a router that has just returned may fail again"

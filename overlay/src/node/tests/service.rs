@@ -30,6 +30,8 @@ pub(super) fn web() -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

@@ -34,6 +34,8 @@ fn service(name: Name, port: u16) -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

@@ -1,12 +1,13 @@
 //! Users: what an admin's commands do on every node. `requests` has what users do themselves.
 
+mod first;
+mod names;
 mod requests;
 mod ssh;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use policy::files::{self, RULES};
 use problem::{Problem, Warning};
 use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
@@ -27,6 +28,7 @@ const TOWER: usize = 4;
 /// The founder `a`, the server `nas`, ana's `laptop` and `desk`, and bob's `tower`.
 fn office() -> Lab {
     let mut lab = Lab::with(&["nas"]);
+    lab.allow_everything();
     for user in ["ana", "bob"] {
         lab.administer(|users, now| users.add(&name(user), vec![], None, now))
             .unwrap();
@@ -119,13 +121,7 @@ impl Lab {
     fn set_rules(&mut self, rules: &[(&str, &str)]) {
         let rule = |(from, to): &(&str, &str)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n");
         let text = String::from("default = 'deny'\n") + &String::from_iter(rules.iter().map(rule));
-        let files = files::with(&[].into(), RULES, &text);
-
-        let set = self.command(ADMIN, |node, now| {
-            let parents = node.access().policy().history.heads();
-            node.access_mut().set_policy(&files, parents, now)
-        });
-        set.unwrap();
+        self.sign_rules(&text);
         self.run(2 * SECOND);
     }
 
@@ -267,8 +263,7 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
     let removed = lab.administer(|users, now| users.remove(&name("ana"), now));
     let removed = removed.unwrap().user;
     assert_eq!((removed.machines.len(), removed.guests.len()), (2, 1));
-    lab.administer(|users, now| users.add(&name("ana"), vec![], None, now))
-        .unwrap();
+    lab.add_namesake("ana");
 
     let refusal = JoinError::Refused(EnrolmentRefusal::Cancelled);
     assert_eq!(lab.refusal_with(&invite), refusal);
@@ -316,6 +311,7 @@ fn a_provisional_member_belongs_to_the_user_of_its_invite() {
 fn the_upgrade_waits_for_an_old_machine_that_is_suspended() {
     let mut lab = Lab::with_one_old(&["b", "old"], 2);
     let ana = name("ana");
+    lab.allow_everything();
     lab.administer(|users, now| users.add(&ana, vec![], None, now))
         .unwrap();
     lab.administer(|users, now| users.assign("old", Some(ana.clone()), now))

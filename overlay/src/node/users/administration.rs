@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use ledger::{Decision, Device, Sso, UserChange};
+use policy::files::RULES;
 use problem::Warning;
 use registry::ZoneGuest;
 use wire::record::RemovedGuest;
@@ -48,6 +49,12 @@ impl UserCommands<'_> {
         if self.node.ledger().user(name).is_some() {
             return Err(CommandError::UserExists(name.clone()));
         }
+        if self.node.ledger().has_had_user(name) {
+            return Err(CommandError::FormerUser(name.clone()));
+        }
+        if self.node.ledger().verdict().users.is_empty() {
+            self.node.users().must_have_policy()?;
+        }
         if groups.len() > GROUPS_PER_USER_MAX {
             return Err(CommandError::TooManyGroups(name.clone()));
         }
@@ -55,6 +62,16 @@ impl UserCommands<'_> {
         let mut changes = vec![UserChange::Add];
         changes.extend(limit.map(UserChange::Limit));
         changes.extend(groups.into_iter().map(UserChange::JoinGroup));
+        self.change(name, changes, now)
+    }
+
+    /// Approves the name of a user whom a login has added, so that `ssh:{user}` applies.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn approve(&mut self, name: &Name, now: Instant) -> Result<UserOutcome, CommandError> {
+        let is_needed = !self.decided(name)?.is_approved;
+        let changes = Vec::from_iter(is_needed.then_some(UserChange::Add));
         self.change(name, changes, now)
     }
 
@@ -276,6 +293,15 @@ impl UserCommands<'_> {
 }
 
 impl UserQueries<'_> {
+    /// Fails until an admin has decided what other people may reach, even if that is everything.
+    pub(in crate::node) fn must_have_policy(self) -> Result<(), CommandError> {
+        match &self.node.access().policy().signed {
+            Some(files) if files.contains_key(RULES) => Ok(()),
+            Some(_) => Err(CommandError::PolicyNeeded),
+            None => Err(CommandError::PolicyMissing),
+        }
+    }
+
     /// Finds a user, and makes every check of [`UserCommands::remove`].
     ///
     /// # Errors

@@ -46,6 +46,14 @@ pub(super) struct SshServing {
 
 /// The client's part.
 impl UserQueries<'_> {
+    /// Whether the policy grants this machine a login anywhere. `None` while the node lacks it.
+    #[must_use]
+    pub fn has_ssh_grant(self) -> Option<bool> {
+        let (access, own) = (self.node.access(), self.node.identity.node());
+        access.policy().files.as_ref()?;
+        Some(access.policy().document.grants_logins() && access.policy_table().grants_login_to(own))
+    }
+
     /// Finds the server with exactly this name or mesh address, and checks a login on it.
     ///
     /// # Errors
@@ -80,6 +88,9 @@ impl UserQueries<'_> {
             |denial| match (denial, self.node.members().user_of(&from)) {
                 (LoginDenial::NotOwner, Some(owner)) => {
                     CommandError::OtherLocalAccount(login.uid, owner.user)
+                }
+                (LoginDenial::NotApproved, Some(owner)) => {
+                    CommandError::UserNotApproved(owner.user)
                 }
                 _ => UserRefusal::NoSshGrant.into(),
             },

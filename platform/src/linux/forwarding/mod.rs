@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! start:  write the journal ──▶ create our nftables table ──▶ turn on forwarding where it was off
-//! stop:   restore forwarding ──▶ delete the table ──▶ empty the journal
+//! stop:   set the fence ──▶ restore forwarding ──▶ delete the table ──▶ empty the journal
 //! ```
 //!
 //! A rule or a switch that the machine refuses disables only the feature that needs it (`refusal`).
@@ -23,6 +23,7 @@
 
 mod container_dns;
 mod docker;
+mod fence;
 mod host_dns;
 mod redirects;
 mod refusal;
@@ -30,33 +31,28 @@ mod router;
 mod ruleset;
 mod servers;
 mod switch;
+mod undo;
 
+pub(super) use fence::{open as open_fence, save as save_fence};
 pub(super) use switch::{checks_sources, has_ipv6, is_strict};
+pub(super) use undo::{close_fence, restore};
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
 
 use anyhow::{Error, Result, anyhow};
 use ipnet::IpNet;
-use minicbor::{Decode, Encode};
 use problem::Problem;
 use wire::record::AdvertisedRoute;
 
-use super::netlink::Netlink;
 use super::nftables::{self, Baseline};
 use crate::host::{
-    ContainerDns, Journal, JournalFile, PortRedirect, ResolverPlan, ServerPort, ServiceRedirect,
+    ContainerDns, Ending, Fence, Journal, PortRedirect, ResolverPlan, ServerPort, ServiceRedirect,
 };
 use crate::underlay::Bridge;
 use refusal::{Feature, Refusal};
 use switch::Switch;
-
-const JOURNAL: JournalFile = JournalFile {
-    name: "forwarding",
-    subject: "for forwarding",
-    remedy: "check `nft list tables`, `ip rule` and `sysctl net.ipv4.ip_forward`",
-};
+use undo::Undo;
 
 /// The packets that the machine accepts and forwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,12 +87,18 @@ pub(super) struct ForwardingPlan {
     pub(super) served: Vec<AdvertisedRoute>,
     /// Whether subnets were left out of `served`, although peers accept their addresses from us.
     pub(super) has_refused_routes: bool,
+    /// The closed ports, and the exceptions from `unaccepted`.
+    pub(super) fence: Fence,
+    /// The subnets that are fenced off.
+    pub(super) unaccepted: Vec<IpNet>,
     /// Prefixes whose packets may leave only through the mesh interface.
     pub(super) confined: Vec<IpNet>,
     /// Confined prefixes whose hosts may also connect from outside the mesh.
     pub(super) nearby: Vec<IpNet>,
     /// Exceptions from `confined`: networks that this machine reaches without the mesh.
     pub(super) beside: Vec<IpNet>,
+    /// See [`crate::host::Routing::essential`].
+    pub(super) essential: Vec<IpNet>,
 }
 
 /// Our changes on this machine.
@@ -115,37 +117,6 @@ pub(super) struct Forwarding {
     refused_rules: Vec<Refusal>,
     /// The switches of `applied` that are off, with the reason.
     refused_switches: BTreeMap<Switch, String>,
-}
-
-/// The changes to undo.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-struct Undo {
-    /// Name of our nftables table.
-    #[n(0)]
-    rules: Option<String>,
-    /// The files of changed kernel switches with their original values, in the order of the
-    /// changes.
-    #[n(1)]
-    switches: Vec<(String, String)>,
-    /// The routing table that packets for the mesh use.
-    #[n(2)]
-    table: Option<u32>,
-    /// Outlasts the run, because the next one must still restrict what these switches allow.
-    #[n(3)]
-    shared: Option<Shared>,
-    /// The interface that may have rules beside Docker's.
-    #[n(4)]
-    docker: Option<String>,
-}
-
-/// The switches that we have turned on, and leave on for a container engine.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-struct Shared {
-    /// They are off again after a reboot.
-    #[n(0)]
-    boot_id: String,
-    #[n(1)]
-    paths: Vec<String>,
 }
 
 /// The name of a network's nftables table. `hopmesh-NETWORK-exit` is a kill switch, and strangers
@@ -249,11 +220,16 @@ impl Forwarding {
 
     /// Whether the machine redirects ports. It does not without nftables.
     pub(super) fn redirects_ports(&self) -> bool {
-        self.applied.is_some()
-            && self
-                .refused_rules
-                .iter()
-                .all(|refusal| refusal.feature != Feature::Redirects)
+        self.provides(Feature::Redirects)
+    }
+
+    /// The same for closing ports.
+    pub(super) fn closes_ports(&self) -> bool {
+        self.provides(Feature::ClosedPorts)
+    }
+
+    fn provides(&self, feature: Feature) -> bool {
+        self.applied.is_some() && self.refused_rules.iter().all(|it| it.feature != feature)
     }
 
     /// Whether the plan needs any of the kernel's switches.
@@ -270,22 +246,27 @@ impl Forwarding {
             .is_some_and(|plan| plan.resolver.is_some())
     }
 
-    /// Stops forwarding and removes our rules. The machine is then as it was found, except for the
-    /// routing table. After a failure, [`restore`] undoes the remaining changes.
-    pub(super) async fn revert(&mut self, state: &dyn Journal) -> Result<()> {
+    /// Undoes our changes, except for those that `ending` keeps. After a failure, [`restore`] undoes
+    /// the remaining ones. The journal may lack our routing `table`.
+    pub(super) async fn revert(
+        &mut self,
+        table: u32,
+        ending: Ending,
+        state: &dyn Journal,
+    ) -> Result<()> {
         self.wanted = None;
         self.applied = None;
-        self.undo.revert_forwarding(state).await
+        self.undo.table = Some(table);
+        self.undo.end(ending, state).await.map(drop)
     }
 
-    /// Records our routing table in the journal, or that there is none. After a failure, the next
-    /// call tries again.
-    pub(super) fn note_table(&mut self, table: Option<u32>, state: &dyn Journal) -> Result<()> {
+    /// Records our routing table in the journal. After a failure, the next call tries again.
+    pub(super) fn note_table(&mut self, table: u32, state: &dyn Journal) -> Result<()> {
         if self.undo == Undo::default() {
             self.undo.shared = Undo::load(state).ok().and_then(|earlier| earlier.shared);
         }
-        if self.undo.table != table {
-            let before = std::mem::replace(&mut self.undo.table, table);
+        if self.undo.table != Some(table) {
+            let before = self.undo.table.replace(table);
             self.undo
                 .save(state)
                 .inspect_err(|_| self.undo.table = before)?;
@@ -453,185 +434,10 @@ impl Forwarding {
     }
 }
 
-/// Undoes the changes that a killed run made on this machine for the network of `state`. Returns
-/// whether there were any. Calling it again does nothing, and changes that were not undone stay in
-/// the journal. With `is_restart`, keeps the routing table: the node is about to start, and until
-/// then packets for the mesh must be dropped.
-pub(super) async fn restore(state: &dyn Journal, is_restart: bool) -> Result<bool> {
-    let mut undo = Undo::load(state)?;
-    let has_rules = undo.rules.is_some() || !undo.switches.is_empty();
-
-    if has_rules && let Err(error) = undo.revert_forwarding(state).await {
-        // A killed node leaves its routing table. If that is gone, the other changes have also
-        // ended with the network namespace, as in a new container, which may have no right to try.
-        // The journal stays, in case they have not.
-        return match undo.table {
-            Some(table) if !Netlink::open()?.has_table(table)? => {
-                tracing::info!(%error, "cannot undo the changes of the last run, which seem to be gone");
-                Ok(false)
-            }
-            Some(_) | None => Err(error),
-        };
-    }
-
-    if is_restart {
-        return Ok(has_rules);
-    }
-    let Some(table) = undo.table else {
-        return Ok(has_rules);
-    };
-
-    Netlink::open()?.undivert(table).await?;
-    Undo {
-        table: None,
-        ..undo
-    }
-    .save(state)?;
-    Ok(true)
-}
-
-impl Undo {
-    fn load(state: &dyn Journal) -> Result<Self> {
-        let mut undo: Self = JOURNAL.read(state)?.unwrap_or_default();
-        undo.shared.take_if(|shared| shared.boot_id != boot_id());
-        Ok(undo)
-    }
-
-    fn save(&self, state: &dyn Journal) -> Result<()> {
-        Ok(if *self == Self::default() {
-            JOURNAL.clear(state)
-        } else {
-            JOURNAL.write(state, self)
-        }?)
-    }
-
-    /// Whether we have changed a switch.
-    fn has(&self, switch: Switch) -> bool {
-        self.restores(switch) || self.is_shared(switch)
-    }
-
-    fn restores(&self, switch: Switch) -> bool {
-        self.switches.iter().any(|(path, _)| path == switch.path())
-    }
-
-    /// Leaves a switch on at the end, with the settings that belong to it.
-    fn share(&mut self, switch: Switch) {
-        self.switches.retain(|(path, _)| !switch.has_file(path));
-        let shared = self.shared.get_or_insert_with(|| Shared {
-            boot_id: boot_id(),
-            paths: vec![],
-        });
-        shared.paths.push(switch.path().to_owned());
-    }
-
-    fn is_shared(&self, switch: Switch) -> bool {
-        self.shared
-            .iter()
-            .flat_map(|shared| &shared.paths)
-            .any(|path| path == switch.path())
-    }
-
-    /// Turns forwarding off before removing the rules that restrict it.
-    async fn revert_forwarding(&mut self, state: &dyn Journal) -> Result<()> {
-        self.restore_switches()?;
-        self.close_docker().await;
-        if let Some(table) = &self.rules {
-            nftables::apply(&nftables::removal(table))
-                .await
-                .map_err(rules_error)?;
-            self.rules = None;
-        }
-        self.save(state)
-    }
-
-    async fn open_docker(&self) {
-        if let Some(interface) = &self.docker {
-            docker::open(interface).await;
-        }
-    }
-
-    async fn close_docker(&mut self) {
-        if let Some(interface) = self.docker.take() {
-            docker::close(&interface).await;
-        }
-    }
-
-    fn restore_switches(&mut self) -> Result<()> {
-        while let Some((path, before)) = self.switches.last() {
-            switch::set(Path::new(path), before)?;
-            self.switches.pop();
-        }
-        Ok(())
-    }
-}
-
-/// A text that changes with each boot (random(4)).
-fn boot_id() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
-}
-
 fn rules_error(reason: String) -> Error {
     anyhow!(
         "cannot set nftables rules: {reason}; install nftables (`apt install nftables`). Until \
          then, neighbours on local networks can reach services at this machine's mesh addresses, \
          and nothing is forwarded"
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::host::PlainJournal;
-
-    #[test]
-    fn the_journal_is_readable_until_it_is_undone() {
-        let parent = tempfile::tempdir().unwrap();
-        let path = parent.path().join("state");
-        let state = PlainJournal::open(&path).unwrap();
-        Undo::default().save(&state).unwrap();
-        assert!(!path.join("forwarding.state").exists());
-        assert_eq!(Undo::load(&state).unwrap(), Undo::default());
-        let undo = Undo {
-            rules: Some("hopmesh-home".to_owned()),
-            switches: vec![("/proc/sys/net/ipv4/ip_forward".to_owned(), "0".to_owned())],
-            table: Some(7),
-            docker: Some("hm-home".to_owned()),
-            shared: Some(Shared {
-                boot_id: boot_id(),
-                paths: vec![Switch::V6.path().to_owned()],
-            }),
-        };
-        undo.save(&state).unwrap();
-        assert_eq!(Undo::load(&state).unwrap(), undo);
-        let shared = Some(Shared {
-            boot_id: "earlier".to_owned(),
-            paths: vec![],
-        });
-        Undo { shared, ..undo }.save(&state).unwrap();
-        assert_eq!(Undo::load(&state).unwrap().shared, None);
-        Undo::default().save(&state).unwrap();
-        assert_eq!(Undo::load(&state).unwrap(), Undo::default());
-    }
-
-    #[test]
-    fn a_damaged_journal_is_reported_once() {
-        let parent = tempfile::tempdir().unwrap();
-        let path = parent.path().join("state");
-        let state = PlainJournal::open(&path).unwrap();
-        for damage in [b"HOPMESH1".as_slice(), b"\0\0\0\0"] {
-            Undo {
-                table: Some(1),
-                ..Undo::default()
-            }
-            .save(&state)
-            .unwrap();
-            std::fs::write(path.join("forwarding.state"), damage).unwrap();
-            let error = Undo::load(&state).unwrap_err();
-            assert!(
-                error.to_string().contains("forwarding.state.corrupt-"),
-                "{error}"
-            );
-            assert_eq!(Undo::load(&state).unwrap(), Undo::default());
-        }
-    }
 }

@@ -14,6 +14,9 @@ pub(super) enum Feature {
     /// Accepting packets for our mesh addresses only from the mesh, and only for the right user.
     Guard,
     Confinement,
+    /// Fencing off the subnets that the machine does not accept.
+    Fence,
+    ClosedPorts,
     /// The redirects of DNS and of published ports, which need the same from the kernel.
     Redirects,
     /// Confining musl's queries.
@@ -65,6 +68,8 @@ pub(super) fn without(
                 plan.servers.clear();
             }
             Feature::Confinement => plan.confined.clear(),
+            Feature::Fence => plan.unaccepted.clear(),
+            Feature::ClosedPorts => plan.fence.closed_ports.clear(),
             Feature::Redirects => {
                 plan.port_redirects.clear();
                 plan.service_redirects.clear();
@@ -87,6 +92,8 @@ fn features(plan: &ForwardingPlan) -> Vec<Feature> {
     let general = [
         Feature::Guard,
         Feature::Confinement,
+        Feature::Fence,
+        Feature::ClosedPorts,
         Feature::Redirects,
         Feature::Names,
         Feature::ContainerNames,
@@ -115,6 +122,8 @@ impl Refusal {
         let (loss, modules) = match self.feature {
             Feature::Guard => (Loss::Guard, "nf_tables"),
             Feature::Confinement => (Loss::Confinement, "nf_tables"),
+            Feature::Fence => (Loss::Fence, "nft_ct and nft_reject_inet"),
+            Feature::ClosedPorts => (Loss::ClosedPorts, "nft_fib_inet and nft_reject_inet"),
             Feature::Redirects => (Loss::Redirects, "nf_tables, outside a user namespace"),
             Feature::Names => (Loss::MuslNames, "nf_tables"),
             Feature::ContainerNames => (

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::switch::Switch;
-use super::{ForwardingPlan, container_dns, host_dns, redirects, router, servers};
+use super::{ForwardingPlan, container_dns, fence, host_dns, redirects, router, servers};
 use crate::linux::nftables::{self, chain, container_interfaces};
 use crate::mark::{MARK, REPLY_MARK};
 
@@ -40,9 +40,11 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     chains.extend(host_dns::chains(plan));
     chains.extend(container_dns::chains(plan));
     chains.extend(servers::chains(plan));
+    chains.extend(servers::close_ports(&plan.fence.closed_ports, &plan.own));
+    chains.extend(fence::chains(&plan.fence, &plan.unaccepted));
     chains.extend(router::chains(plan, off, shared));
 
-    nftables::table(&plan.table(), &chains)
+    nftables::table(&plan.table(), &chains) + &nftables::removal(&fence::table_name(&plan.network))
 }
 
 /// Filters and marks packets on arrival, before destination NAT: container engines redirect packets
@@ -74,6 +76,14 @@ fn confine(plan: &ForwardingPlan) -> String {
         format!("oifname {{ \"lo\", \"{mesh}\" }} accept"),
         format!("meta mark {{ {MARK:#x}, {REPLY_MARK:#x} }} accept"),
     ];
+    for verdict in [
+        &format!("{} accept", fence::IS_DNS),
+        "udp dport 67 accept",
+        "meta l4proto { icmp, ipv6-icmp } accept",
+        "drop",
+    ] {
+        rules.extend(nftables::by_destination(&plan.essential, verdict));
+    }
     rules.extend(nftables::by_destination(&plan.beside, "accept"));
     rules.extend(nftables::by_destination(&plan.confined, "drop"));
     chain("astray", "filter hook postrouting priority filter", rules) + &hide_mark()
@@ -144,7 +154,7 @@ mod tests {
     use wire::record::AdvertisedRoute;
 
     use super::*;
-    use crate::host::PortRedirect;
+    use crate::host::{Fence, PortRedirect};
 
     fn plan(offers: &[(&str, Option<&str>, bool)]) -> ForwardingPlan {
         let offer =
@@ -168,9 +178,12 @@ mod tests {
             allows_lan: false,
             has_refused_routes: false,
             served: offers.iter().map(offer).collect(),
+            fence: Fence::default(),
+            unaccepted: vec![],
             confined: vec![],
             nearby: vec![],
             beside: vec![],
+            essential: vec![],
         }
     }
 
@@ -225,6 +238,8 @@ table inet hopmesh-home {
 		drop
 	}
 }
+table inet hopmesh-home_fence
+delete table inet hopmesh-home_fence
 "#;
         assert_eq!(rules, expected);
     }

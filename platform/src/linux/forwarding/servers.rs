@@ -1,5 +1,5 @@
 //! Rules that keep the port of a published server for its user, because Linux gives a free port to
-//! any user.
+//! any user, and that close the ports of servers which believe our proxy about their callers.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::ruleset::family;
-use crate::host::ServerPort;
+use crate::host::ClosedPort;
 use crate::linux::nftables::chain;
 
 /// The segments that open a connection, and those that accept one. Later segments may come from a
@@ -27,8 +27,37 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Vec<String> {
     chains
 }
 
-/// Drops the answers of other users' servers, and the connections with which other users could send
-/// a PROXY header.
+/// The chains that close these ports, also for open connections. `own` are the mesh addresses.
+/// They precede destination NAT, with which container engines publish ports.
+pub(super) fn close_ports(ports: &[ClosedPort], own: &[IpAddr]) -> Vec<String> {
+    if ports.is_empty() {
+        return vec![];
+    }
+    let mut arriving = vec![];
+    let mut local = vec![];
+    for closed in ports {
+        let to_port = format!("tcp dport {}", closed.port);
+        let proxied = own.iter().filter(|_| closed.has_proxy);
+        for open in proxied.chain(&closed.other_servers) {
+            let accept = format!("{to_port} {} daddr {open} accept", family(*open));
+            arriving.push(accept.clone());
+            local.push(accept);
+        }
+        let of_others = of_others(&closed.users);
+        arriving.push(format!(
+            "{to_port} iifname != \"lo\" fib daddr type local drop"
+        ));
+        local.push(format!(
+            "{to_port} fib daddr type local {of_others} reject with tcp reset"
+        ));
+    }
+    vec![
+        chain("closed", "filter hook prerouting priority mangle", arriving),
+        chain("closed_here", "filter hook output priority mangle", local),
+    ]
+}
+
+/// Drops the answers of other users' servers.
 fn check_senders(plan: &ForwardingPlan) -> String {
     let mut rules = vec!["tcp flags & syn == 0 accept".to_owned()];
     for own in &plan.own {
@@ -37,22 +66,12 @@ fn check_senders(plan: &ForwardingPlan) -> String {
                 Protocol::Tcp => format!("tcp sport {} {ACCEPTS}", server.port),
                 Protocol::Udp => format!("udp sport {}", server.port),
             };
-            let of_others = of_others(server);
+            let of_others = of_others(&server.users);
             rules.push(format!(
                 "{} saddr {own} {answer} {of_others} drop",
                 family(*own)
             ));
         }
-    }
-
-    // At a mesh address, a client reaches our proxy, which writes the header itself.
-    let to_proxy = |own: &IpAddr| format!("{} daddr {own} accept", family(*own));
-    rules.extend(plan.own.iter().map(to_proxy));
-    for server in plan.servers.iter().filter(|server| server.believes_header) {
-        let (port, of_others) = (server.port, of_others(server));
-        rules.push(format!(
-            "oifname \"lo\" tcp dport {port} {OPENS} {of_others} drop"
-        ));
     }
     chain("users", "filter hook output priority filter", rules)
 }
@@ -73,7 +92,7 @@ fn close_taken(plan: &ForwardingPlan) -> String {
     chain("taken", "filter hook input priority filter", rules)
 }
 
-fn of_others(server: &ServerPort) -> String {
-    let users: Vec<String> = server.users.iter().map(u32::to_string).collect();
+fn of_others(users: &[u32]) -> String {
+    let users: Vec<String> = users.iter().map(u32::to_string).collect();
     format!("meta skuid != {{ {} }}", users.join(", "))
 }

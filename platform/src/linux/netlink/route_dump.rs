@@ -28,7 +28,13 @@ const VIA: u16 = 18;
 /// A shorter public prefix can contain a private range.
 const PUBLIC_PREFIX_LENGTH_MIN: u8 = 16;
 
-/// A route via a gateway, other than a default route.
+/// The origins of routes that no routing daemon owns, in linux/rtnetlink.h: `RTPROT_BOOT`,
+/// `RTPROT_STATIC`, `RTPROT_RA` and `RTPROT_DHCP`.
+const CONFIGURED: [u8; 4] = [3, 4, 9, 16];
+/// The IPv6 prefix of a site has at least this length.
+const SITE_PREFIX_LENGTH_MIN: u8 = 48;
+
+/// A route via a gateway, other than a default route or one into this machine's own IPv6 site.
 struct GatewayRoute {
     destination: IpAddr,
     prefix_length: u8,
@@ -41,7 +47,10 @@ impl GatewayRoute {
         let (headers, mut attributes) = message.split_first_chunk::<HEADERS_LENGTH>()?;
         let prefix_length = headers[17];
         let table = headers[20];
+        let is_of_site =
+            prefix_length >= SITE_PREFIX_LENGTH_MIN && CONFIGURED.contains(&headers[21]);
         if prefix_length == 0
+            || is_of_site
             || !matches!(
                 u16::from_ne_bytes([headers[4], headers[5]]),
                 NEW_ROUTE | DELETED_ROUTE

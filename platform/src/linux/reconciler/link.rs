@@ -93,7 +93,8 @@ impl Link {
         // without a disk or nftables.
         let noted = self
             .forwarding
-            .note_table(Some(routing.table_number), journal);
+            .note_table(routing.table_number, journal)
+            .and(forwarding::save_fence(&routing.fence, journal));
         self.apply_forwarding(routing, resolver, journal).await;
         let routed = self.hold_routes(routing).await;
         noted.and(routed.map(drop))
@@ -129,34 +130,14 @@ impl Link {
             allows_lan: routing.allows_lan,
             served: routing.served.clone(),
             has_refused_routes: false,
+            fence: routing.fence.clone(),
+            unaccepted: routing.unaccepted.clone(),
             confined: routing.confined.clone(),
+            essential: routing.essential.clone(),
             nearby: routing.nearby.clone(),
             beside: routing.table.beside.clone(),
         };
         self.forwarding.apply(plan, journal).await;
-    }
-
-    /// Restores the machine's routing. With `is_restart`, our table stays and drops packets for the
-    /// mesh.
-    pub(super) async fn undo_routing(
-        &mut self,
-        routing: &Routing,
-        is_restart: bool,
-        journal: &dyn Journal,
-    ) {
-        let mut undone = vec![self.forwarding.revert(journal).await];
-        if !is_restart {
-            undone.push(
-                self.netlink
-                    .undivert(routing.table_number)
-                    .await
-                    .map_err(Into::into),
-            );
-            undone.push(self.forwarding.note_table(None, journal));
-        }
-        for error in undone.into_iter().filter_map(Result::err) {
-            tracing::warn!("{error}");
-        }
     }
 
     /// Restores the MTU, brings the interface up and restores missing addresses. Returns whether

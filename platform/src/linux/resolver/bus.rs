@@ -13,6 +13,9 @@ use zbus::{Connection, DynamicType, Message};
 use super::limits::BUS_WAIT;
 use super::system::System;
 
+/// The properties of an object, by name.
+pub(super) type Properties = HashMap<String, OwnedVariant>;
+
 /// The target of a call: an interface of an object that a service provides.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Object {
@@ -89,7 +92,7 @@ impl Bus {
         service: &str,
         path: &str,
         interface: &str,
-    ) -> Result<HashMap<String, OwnedVariant>> {
+    ) -> Result<Properties> {
         let properties = Some("org.freedesktop.DBus.Properties");
         let answer = self
             .0

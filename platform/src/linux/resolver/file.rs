@@ -92,22 +92,22 @@ pub(super) fn remove_marked(host: &System, interface: &str) -> Result<()> {
     })
 }
 
-/// Whether the file lists our server, and our search domain after the host's current ones.
+/// Whether the file lists our server, and our search domain before the host's current ones.
 pub(super) fn is_in_effect(host: &System, plan: &ResolverPlan) -> bool {
     let found = host.resolv_conf_text().unwrap_or_default();
     let list = search::domains(&found).unwrap_or_default();
     // Not the host's current name: a service keeps the one from its start, and would disagree with
     // the helper forever.
     let implied = list
-        .first()
+        .iter()
         .map(String::as_str)
-        .filter(|first| zone_of_search_domain(first).is_none());
-    let is_last = |domain: &Zone| {
+        .find(|domain| zone_of_search_domain(domain).is_none());
+    let is_first = |domain: &Zone| {
         let repaired = search::add(&found, &plan.interface, domain.as_str(), implied);
         search::domains(&repaired).as_ref() == Some(&list)
     };
     server(plan).is_some_and(|server| text::has_server(&found, server))
-        && plan.search.as_ref().is_none_or(is_last)
+        && plan.search.as_ref().is_none_or(is_first)
 }
 
 /// Whether the content of the file permits our lines.

@@ -222,6 +222,7 @@ mod tests {
             servers: vec!["127.0.0.77".parse().unwrap()],
             zones: vec![Zone::new("home.internal").unwrap()],
             is_everything: false,
+            yields_to_tls: false,
             search: None,
         }
     }

@@ -198,6 +198,7 @@ mod tests {
                 Zone::new("77.10.in-addr.arpa").unwrap(),
             ],
             is_everything: false,
+            yields_to_tls: false,
             search: None,
         };
         let all = settings(&ResolverPlan {

@@ -5,7 +5,7 @@
 //! We therefore add a mesh address. After a kill -9 it does not respond, so each lookup takes one
 //! timeout longer until the record is removed.
 //!
-//! Search domains have the order of their records, so ours is in a second record that comes last.
+//! Search domains have the order of their records, so ours comes first too.
 
 use std::process::Stdio;
 
@@ -22,12 +22,8 @@ use crate::subprocess::{first_error_line, output};
 
 /// Prefix of our records' names.
 const RECORD: &str = "vpn.";
-/// Prefix of the records with our search domains. Unknown prefixes come last, in alphabetical
-/// order.
+/// Prefix of the second record, in which version 0.3 has its search domain.
 const SEARCH_RECORD: &str = "zz.";
-/// The highest metric of openresolv, which puts records with a metric after all others. Debian's
-/// version ignores it.
-const METRIC_MAX: &str = "9999999";
 
 pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
     let server = plan.mesh_server().context(
@@ -40,9 +36,10 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
     let name = record(&plan.interface);
     // Write the journal first, so that the record can be removed after a crash.
     JOURNAL.write(state, &Undo::Record { name: name.clone() })?;
+    let search = plan.search.as_ref().map(|domain| search_line(host, domain));
     run(
         Command::new(&program).args(["-a", &name]),
-        &format!("nameserver {server}\n"),
+        &format!("nameserver {server}\n{}", search.unwrap_or_default()),
     )
     .await?;
 
@@ -55,19 +52,11 @@ pub(super) async fn apply(host: &System, plan: &ResolverPlan, state: &dyn Journa
          another VPN: configure that one to forward names of the mesh to our server"
     );
     ensure!(servers.len() > 1, "{path} {}", InsertError::NoOtherServer);
-
-    if let Some(domain) = &plan.search {
-        // Search domains have the order of their records, so ours needs one that comes last.
-        let mut add = Command::new(&program);
-        add.args(["-a", &search_record(&plan.interface)])
-            .env("IF_METRIC", METRIC_MAX);
-        run(&mut add, &search_line(host, domain)).await?;
-    }
     Ok(())
 }
 
 /// Our domain. If it would end the search of the domain that the host's name implies, that one
-/// comes first.
+/// follows.
 fn search_line(host: &System, domain: &Zone) -> String {
     let list = host.search_list();
     let is_searched = |implied: &String| {
@@ -75,7 +64,7 @@ fn search_line(host: &System, domain: &Zone) -> String {
             .all(|listed| listed == implied || zone_of_search_domain(listed).is_some())
     };
     match host.implied_domain().filter(is_searched) {
-        Some(implied) => format!("search {implied} {domain}\n"),
+        Some(implied) => format!("search {domain} {implied}\n"),
         None => format!("search {domain}\n"),
     }
 }

@@ -4,10 +4,8 @@
 //! Nothing needs to be undone after a kill -9: systemd-resolved drops the settings with the link,
 //! and the TUN disappears with our process.
 //!
-//! Programs that search the domains in resolv.conf give up at the first one whose server is silent,
-//! and systemd-resolved sends those queries past us. It also lists its links' domains in random
-//! order, and has no setting for that. We therefore move our domain to the front of its file. Our
-//! server then asks for the local name itself, with a timeout.
+//! Our search domain must come first, but systemd-resolved lists its links' domains in random order,
+//! and has no setting for that. We therefore move our domain to the front of its file.
 
 use std::net::IpAddr;
 
@@ -16,7 +14,7 @@ use serde::Serialize;
 use zbus::fdo::Error::UnknownMethod;
 use zbus::{DynamicType, OwnedObjectPath};
 
-use super::bus::{Bus, Object};
+use super::bus::{Bus, Object, Properties};
 use super::system::System;
 use super::{file, search};
 use crate::host::{ResolverPlan, Zone};
@@ -57,6 +55,7 @@ pub(super) async fn answers(bus: &Bus) -> bool {
 }
 
 pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
+    let plan = &without_downgrade(bus, plan).await?;
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has
     // servers but no zones.
@@ -77,12 +76,8 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
 /// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner
 /// has added may stay.
 pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool> {
-    let path: OwnedObjectPath = bus
-        .call(&MANAGER, "GetLink", &(index(plan),))
-        .await?
-        .body()
-        .deserialize()?;
-    let mut link = bus.properties(MANAGER.service, &path, LINK).await?;
+    let plan = &without_downgrade(bus, plan).await?;
+    let mut link = link_properties(bus, index(plan)).await?;
     let servers: Vec<(i32, Vec<u8>)> = link.remove("DNS").context("no servers")?.try_into()?;
     let listed: Vec<(String, bool)> = link.remove("Domains").context("no domains")?.try_into()?;
     let is_listed = |(domain, _): &(&str, bool)| listed.iter().any(|(other, _)| other == domain);
@@ -104,6 +99,40 @@ pub(super) async fn has_settings(bus: &Bus, plan: &ResolverPlan) -> Result<bool>
         && domains(plan).iter().all(is_listed)
         && is_default.is_none_or(|is_default| is_default == plan.is_everything)
         && modes.iter().all(|mode| mode == "no"))
+}
+
+/// The plan without the other names, if it yields to DNS over TLS and the host uses that.
+async fn without_downgrade(bus: &Bus, plan: &ResolverPlan) -> Result<ResolverPlan> {
+    let yields = plan.is_everything && plan.yields_to_tls && uses_tls(bus).await?;
+    Ok(ResolverPlan {
+        is_everything: plan.is_everything && !yields,
+        ..plan.clone()
+    })
+}
+
+/// Whether DNS over TLS is on, globally or for a link with a server (org.freedesktop.resolve1(5)).
+async fn uses_tls(bus: &Bus) -> Result<bool> {
+    let is_on = |properties: &mut Properties| {
+        let mode = properties.remove("DNSOverTLS").map(String::try_from);
+        matches!(mode, Some(Ok(mode)) if mode != "no")
+    };
+    let mut manager = bus
+        .properties(MANAGER.service, MANAGER.path, MANAGER.interface)
+        .await?;
+    let servers: Vec<(i32, i32, Vec<u8>)> =
+        manager.remove("DNS").context("no servers")?.try_into()?;
+    let mut uses_tls = is_on(&mut manager);
+    // The global servers have the index 0.
+    for (index, ..) in servers.into_iter().filter(|(index, ..)| *index != 0) {
+        uses_tls |= is_on(&mut link_properties(bus, index).await?);
+    }
+    Ok(uses_tls)
+}
+
+async fn link_properties(bus: &Bus, index: i32) -> Result<Properties> {
+    let reply = bus.call(&MANAGER, "GetLink", &(index,)).await?;
+    let path: OwnedObjectPath = reply.body().deserialize()?;
+    bus.properties(MANAGER.service, &path, LINK).await
 }
 
 /// The domains of our link. The flag means that a domain only routes queries, and is not searched.

@@ -7,7 +7,7 @@
 //! ```text
 //! domain lan
 //! # hopmesh hm-home adds short-names.home.internal to the next search line; removed when hopmesh stops
-//! search lan short-names.home.internal
+//! search short-names.home.internal lan
 //! ```
 
 use super::text::{MARK, lines};
@@ -22,7 +22,7 @@ struct Addition {
     domain: String,
 }
 
-/// Adds `domain` after all others. `implied` is the domain of the host's name, which programs
+/// Adds `domain` before the host's own ones. `implied` is the domain of the host's name, which programs
 /// search if the file has no list.
 pub(super) fn add(text: &[u8], interface: &str, domain: &str, implied: Option<&str>) -> Vec<u8> {
     let (rest, mut additions) = split(text);
@@ -128,8 +128,8 @@ fn join(rest: &[u8], additions: &[Addition], implied: Option<&str>) -> Vec<u8> {
     for Addition { interface, domain } in additions {
         ours += &format!("{MARK}{interface} adds {domain}{REASON}\n");
         list.retain(|listed| listed != domain);
-        list.push(domain.clone());
     }
+    list.splice(..0, additions.iter().map(|it| it.domain.clone()));
     ours += &format!("search {}", list.join(" "));
 
     let lines: Vec<&[u8]> = lines(rest).collect();
@@ -193,21 +193,21 @@ mod tests {
     }
 
     #[test]
-    fn our_domain_follows_those_that_programs_searched_before() {
+    fn our_domain_precedes_those_that_programs_searched_before() {
         for (text, expected) in [
             (
                 "search lan a.example\nnameserver 192.0.2.1\n",
-                "lan a.example ours",
+                "ours lan a.example",
             ),
-            ("nameserver 192.0.2.1\ndomain lan ignored", "lan ours"),
-            ("search old\ndomain lan\n", "lan ours"),
-            ("domain old\r\nsearch\tLan. # mine\r\nsearch \n", "lan ours"),
-            ("search ours lan\n", "lan ours"),
+            ("nameserver 192.0.2.1\ndomain lan ignored", "ours lan"),
+            ("search old\ndomain lan\n", "ours lan"),
+            ("domain old\r\nsearch\tLan. # mine\r\nsearch \n", "ours lan"),
+            ("search lan ours\n", "ours lan"),
             ("search .\n", "ours"),
-            ("nameserver 192.0.2.1", "host.example ours"),
+            ("nameserver 192.0.2.1", "ours host.example"),
             (
                 "#search lan\n search lan\nsearching lan\n",
-                "host.example ours",
+                "ours host.example",
             ),
         ] {
             let edited = add(text.as_bytes(), "hm0", "ours", HOST);
@@ -222,14 +222,14 @@ mod tests {
     fn two_networks_share_one_line() {
         let text = b"search lan\nnameserver 192.0.2.1\n";
         let both = add(&add(text, "hm0", "first", None), "hm1", "second", None);
-        assert_eq!(list(&both), "lan first second");
+        assert_eq!(list(&both), "first second lan");
         assert_eq!(
             add(&both, "hm0", "first", None),
             both,
             "the order must not change"
         );
         let without = remove(&both, "hm0", None);
-        assert_eq!(list(&without), "lan second");
+        assert_eq!(list(&without), "second lan");
         assert_eq!(remove(&without, "hm1", None), text);
     }
 
@@ -242,7 +242,7 @@ mod tests {
         ] {
             assert_eq!(
                 list(&add(changed.as_bytes(), "hm0", "ours", None)),
-                "new ours"
+                "ours new"
             );
         }
     }

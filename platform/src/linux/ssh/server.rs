@@ -209,14 +209,28 @@ fn rival(line: &str, place: &str) -> anyhow::Error {
 
 /// The output of `sshd -T`: one option on each line, with its keyword in lower case.
 fn effective_options() -> Result<String> {
+    print_options(&["-T"])
+}
+
+/// Like [`effective_options`], with the `Match` blocks for an account and its groups.
+pub(super) fn options_for(account: &str) -> Result<String> {
+    print_options(&["-T", "-C", &format!("user={account}")])
+}
+
+fn print_options(arguments: &[&str]) -> Result<String> {
     let program = PROGRAMS.iter().find(|it| is_executable(Path::new(it)));
     let program = program.ok_or_else(no_sshd)?;
     let _sshd_reports_it = durable::create_public_directory(Path::new(RUNTIME_FOLDER));
-    subprocess::run(program, &["-T"])
-        .map_err(|error| anyhow!("{error}; correct sshd's configuration, and try again"))
+    let printed = subprocess::run(program, arguments)
+        .map_err(|error| anyhow!("{error}; correct sshd's configuration, and try again"))?;
+
+    // OpenSSH 10.5 prints capitals.
+    let lines = printed.lines().filter_map(|line| line.split_once(' '));
+    let lines = lines.map(|(keyword, value)| format!("{} {value}\n", keyword.to_ascii_lowercase()));
+    Ok(lines.collect())
 }
 
-fn values<'a>(options: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
+pub(super) fn values<'a>(options: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
     let lines = options.lines();
     lines.filter_map(move |line| line.strip_prefix(keyword)?.strip_prefix(' '))
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Error, Result, anyhow, bail, ensure};
 
-use super::{Systemd, UNIT, UNIT_FOLDERS};
+use super::{GUARD, Systemd, UNIT, UNIT_FOLDERS};
 use crate::linux::ssh::client_files;
 use crate::process::daemon_beside;
 use crate::{durable, ssh};
@@ -30,8 +30,6 @@ const PACKAGED_DAEMON: &str = "=/usr/bin/hopmeshd ";
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// Permission bit that lets all users enter a directory or execute a file.
 const EXECUTABLE_BY_OTHERS: u32 = 0o001;
-/// The units that turn on the kill switch at boot, on machines that use an exit.
-const KILL_SWITCHES: &str = "hopmesh-killswitch@*.service";
 /// The units that watch SSH sessions.
 const SSH_WATCHERS: &str = "hopmesh-ssh-*.service";
 /// The socket through which nodes change the host's resolver. It is stopped last, because nodes
@@ -129,12 +127,17 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     if systemd.has_booted() {
         systemd.run(
             "systemctl",
-            &["stop", &super::unit("*"), KILL_SWITCHES, SSH_WATCHERS],
+            &[
+                "stop",
+                &super::unit("*"),
+                &super::instance(GUARD, "*"),
+                SSH_WATCHERS,
+            ],
         )?;
         systemd.run("systemctl", &["stop", RESOLVER_SOCKET])?;
     }
-    for network in systemd.enabled() {
-        systemd.disable(&network)?;
+    for network in [systemd.enabled(UNIT), systemd.enabled(GUARD)].concat() {
+        systemd.remove(&network)?;
     }
     if root == Path::new("/") {
         ours.extend(client_files());

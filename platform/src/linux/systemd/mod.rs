@@ -21,6 +21,8 @@ pub(super) use installation::{check_binary, install};
 
 /// The template of the node units.
 const UNIT: &str = "hopmesh@.service";
+/// The template of the units that close the fence and the kill switch at boot.
+const GUARD: &str = "hopmesh-killswitch@.service";
 /// Unit directories, in order of precedence.
 const UNIT_FOLDERS: [&str; 4] = [
     "etc/systemd/system",
@@ -113,17 +115,38 @@ impl Systemd {
         })
     }
 
-    /// Disables the unit of `network` at boot. A running unit keeps running.
+    /// Disables the unit of `network` at boot, and enables the one that closes its fence instead. A
+    /// running unit keeps running.
     ///
     /// # Errors
     /// If `systemctl` fails.
     pub(super) fn disable(&self, network: &str) -> Result<()> {
-        self.run("systemctl", &["disable", "--quiet", &unit(network)])
+        self.run("systemctl", &["disable", "--quiet", &unit(network)])?;
+        self.run(
+            "systemctl",
+            &["enable", "--quiet", &instance(GUARD, network)],
+        )
     }
 
-    /// Sorted names of the networks whose units start at boot.
-    fn enabled(&self) -> Vec<String> {
-        let (before, behind) = UNIT.split_once('.').expect("the unit's name has a suffix");
+    /// Disables both units of `network` at boot.
+    ///
+    /// # Errors
+    /// If `systemctl` fails.
+    pub(super) fn remove(&self, network: &str) -> Result<()> {
+        for template in [UNIT, GUARD] {
+            if self.enabled(template).iter().any(|it| it == network) {
+                let unit = instance(template, network);
+                self.run("systemctl", &["disable", "--quiet", &unit])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sorted names of the networks whose instances of a template start at boot.
+    fn enabled(&self, template: &str) -> Vec<String> {
+        let (before, behind) = template
+            .split_once('.')
+            .expect("the unit's name has a suffix");
         let network = |name: String| {
             let rest = name
                 .strip_prefix(before)?
@@ -187,5 +210,9 @@ pub fn credential(name: &str) -> Option<PathBuf> {
 /// The unit name of a network. A network name is a DNS label, so it needs no escaping.
 #[must_use]
 pub fn unit(network: &str) -> String {
-    UNIT.replacen('@', &format!("@{network}"), 1)
+    instance(UNIT, network)
+}
+
+fn instance(template: &str, network: &str) -> String {
+    template.replacen('@', &format!("@{network}"), 1)
 }

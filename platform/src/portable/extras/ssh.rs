@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 
 use crate::host::Zone;
-use crate::ssh::Server;
+use crate::ssh::{AccountKind, Server};
 
 const REFUSAL: &str = "only Linux can be a server for SSH by identity: use ordinary keys here";
 
@@ -46,6 +46,14 @@ pub fn enable(_network: &str, _authority: &str, _arguments: &[String]) -> Result
 /// Never.
 pub fn disable() -> Result<bool> {
     Ok(false)
+}
+
+/// Refuses.
+///
+/// # Errors
+/// Always.
+pub fn account_kind(_name: &str) -> Result<AccountKind> {
+    bail!(REFUSAL)
 }
 
 /// Cannot be opened.

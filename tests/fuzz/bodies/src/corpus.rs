@@ -1142,6 +1142,8 @@ fn states() -> Vec<Seed> {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     };
     let claim = leases().swap_remove(1).2;
     let sequence = overlay::Sequence {

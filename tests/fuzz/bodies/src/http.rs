@@ -150,7 +150,7 @@ fn until_stalled<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 pub(crate) fn seeds() -> Vec<Seed> {
-    let console = "Host: 127.0.0.1:8080\r\nCookie: a=b; hopmesh-8080=cookie\r\n";
+    let console = "Host: 127.0.0.1:8080\r\n";
     let action = r#"{"revoke":{"node":"b"}}"#;
     let post = format!("POST /action HTTP/1.1\r\n{console}Origin: http://127.0.0.1:8080\r\n");
     let body = format!("Content-Length: {}\r\n\r\n{action}", action.len());
@@ -173,6 +173,11 @@ pub(crate) fn seeds() -> Vec<Seed> {
             "console",
             "file",
             format!("GET / HTTP/1.1\r\n{console}\r\n"),
+        ),
+        (
+            "console",
+            "view",
+            format!("GET /view/status HTTP/1.1\r\n{console}Hopmesh-Key: key\r\n\r\n"),
         ),
         (
             "console",

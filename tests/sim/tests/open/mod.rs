@@ -146,6 +146,8 @@ fn service(name: &str, sharing: Sharing) -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

@@ -39,6 +39,8 @@ fn service(name: Name) -> PublishedService {
         proxies_loopback: false,
         has_https_guard: false,
         sends_proxy_header: false,
+        keeps_port_open: false,
+        sends_identity: false,
     }
 }
 

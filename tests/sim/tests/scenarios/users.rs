@@ -29,6 +29,13 @@ fn administer<T>(
 
 fn company() -> World {
     let mut world = idle();
+    let files = [("access.toml".to_owned(), "default = 'allow'".to_owned())].into();
+    let set = world.command(FOUNDER, |node, now| {
+        let parents = node.access().policy().history.heads();
+        node.access_mut().set_policy(&files, parents, now)
+    });
+    set.unwrap().unwrap();
+
     administer(&mut world, |users, now| {
         users.add(&ana(), vec![], None, now)
     });

@@ -3,7 +3,7 @@
 import { html, useState } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
-import { act, hasKey, SLOW_INTERVAL_MS, useQuery } from "../server.js";
+import { act, SLOW_INTERVAL_MS, useQuery } from "../server.js";
 import { clean, date, matches, pairsOf, shortId } from "../text.js";
 import { reportFailure } from "../ui/dialog.js";
 import { Card, Loaded, MachineLink, Notice, Page, State, Tabs } from "../ui/elements.js";
@@ -53,7 +53,7 @@ function Reach() {
     <${Card} title="Allowed connections" lead=${lead}>
       <${Loaded} from=${useQuery("access", {}, SLOW_INTERVAL_MS)}>${table}<//>
     <//>
-    ${hasKey && html`<${Question} />`}`;
+    <${Question} />`;
 }
 
 // Names that match the search come first.

@@ -3,7 +3,7 @@
 import { html, useEffect, useRef } from "/vendor/libraries.js";
 import { describePath, useMachine, useNetwork } from "../network.js";
 import { navigate } from "../router.js";
-import { act, hasKey, refresh, useView } from "../server.js";
+import { act, refresh, useView } from "../server.js";
 import { count, date, delay, duration, shortId } from "../text.js";
 import { DelayChart, TrafficChart } from "../ui/chart.js";
 import { report, reportFailure } from "../ui/dialog.js";
@@ -110,7 +110,7 @@ function NodePath({ machine }) {
     };
     return html`<${Card} title="Connectivity"><${Facts} of=${{ ...own, ...facts }} /><//>`;
   }
-  const button = hasKey && html`<button onClick=${() => ping(machine).catch(reportFailure)}>Ping</button>`;
+  const button = html`<button onClick=${() => ping(machine).catch(reportFailure)}>Ping</button>`;
   return html`<${Card} title="Path" actions=${button}><${Why} machine=${machine} moreFacts=${facts} /><//>`;
 }
 

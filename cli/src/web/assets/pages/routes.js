@@ -2,7 +2,7 @@
 
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
-import { act, hasKey, useView, view } from "../server.js";
+import { act, useView, view } from "../server.js";
 import { ask } from "../ui/dialog.js";
 import { Badges, Card, Copy, Loaded, MachineLink, Page, State } from "../ui/elements.js";
 import { Field } from "../ui/form.js";
@@ -75,7 +75,7 @@ function Exits({ exits, is_exit, allow_lan }) {
       cell: (it) => html`<${Badges} of=${[it.ipv4 && "IPv4", it.ipv6 && "IPv6"].filter(Boolean)} />`,
     },
     { title: "State", cell: (it) => html`<${State} ...${exitState(it, offline)} />` },
-    hasKey && actionColumn(choice),
+    actionColumn(choice),
   ];
   const sender = status.is_userspace ? `The proxy of ${own}` : own;
   const way = selected ? `through ${selected.node}${allow_lan ? ", and its local network directly" : ""}` : "directly";

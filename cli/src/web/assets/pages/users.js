@@ -5,10 +5,11 @@ import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
 import { act, useQuery } from "../server.js";
 import { abridged, count, date, matches, words } from "../text.js";
-import { ask } from "../ui/dialog.js";
+import { ask, reportFailure } from "../ui/dialog.js";
 import { Badges, Card, Icon, Loaded, Page, Snippet, State } from "../ui/elements.js";
 import { Field, Filter, NAME, useSecret } from "../ui/form.js";
 import { actionColumn, Table } from "../ui/table.js";
+import { loadExample, RULES } from "./policy.js";
 
 // As with `hopmesh user add`.
 const INVITE_LIFETIME_S = 86400;
@@ -24,7 +25,7 @@ export function Users() {
   const { canAdminister } = useNetwork();
   const [invite, setInvite] = useSecret("user's invite");
   const inviteFor = async (user) => setInvite(await act("invite", { user, expires_s: INVITE_LIFETIME_S }));
-  const add = html`<button class="primary" onClick=${() => addUser(inviteFor)}><${Icon} of=${Plus} />Add a user</button>`;
+  const add = html`<button class="primary" onClick=${() => addUser(inviteFor).catch(reportFailure)}><${Icon} of=${Plus} />Add a user</button>`;
   const lists = ({ users }) => html`
     <${UserList} users=${users} inviteFor=${inviteFor} />
     ${users.length > 0 && html`<${Groups} users=${users} />`}`;
@@ -55,6 +56,7 @@ function UserList({ users, inviteFor }) {
     <small>${count(user.invited, "open invite")}, limit ${user.limit}</small>`;
   const buttons = (user) => html`
     ${!blockOf(user) && html`<button onClick=${() => inviteDevice(user, inviteFor)}>Invite</button>`}
+    ${!user.is_approved && html`<button onClick=${() => approve(user)}>Approve</button>`}
     <button onClick=${() => edit(user)}>Edit</button>
     ${
       user.is_suspended
@@ -93,7 +95,9 @@ function Groups({ users }) {
     <//>`;
 }
 
-function addUser(inviteFor) {
+async function addUser(inviteFor) {
+  const [{ users }, policy] = await Promise.all([act("users"), act("policy")]);
+  if (users.length === 0 && !policy.is_set) return askForPolicy(policy);
   ask({
     title: "Add a user",
     text: "You then get the invite for the user's first machine.",
@@ -107,6 +111,28 @@ function addUser(inviteFor) {
       return reply;
     },
     done: "Added the user",
+  });
+}
+
+// The daemon refuses the first user of a network without a policy.
+function askForPolicy({ documents }) {
+  ask({
+    title: "Decide what users may reach",
+    text: "This network has no access policy, so every user would reach every machine. Sign rules on the page Access, or allow that.",
+    verb: "Allow everything",
+    isDangerous: true,
+    submit: async () => act("set_policy", { document: RULES, base: documents[RULES], text: await loadExample("open") }),
+    done: "Signed the policy: you can add users now",
+  });
+}
+
+function approve({ name, address }) {
+  ask({
+    title: `Approve ${name}?`,
+    text: `A login has chosen this name. Rules with ssh:{user} will grant ${address ?? name} the account ${name} on servers.`,
+    verb: "Approve",
+    submit: () => act("approve_user", { name }),
+    done: `Approved ${name}`,
   });
 }
 

@@ -19,11 +19,10 @@ pub(super) const PAGES: [(&str, &[&str]); 4] = [
 /// The views that every page loads.
 const FRAME: [&str; 2] = ["status", "machines"];
 
-/// `hopmesh web`, with the cookie and the key of a tab.
+/// `hopmesh web`, with the key of a tab.
 pub(super) struct Console<'a> {
     machine: &'a Machine,
     site: String,
-    cookies: String,
     key: String,
     _server: Process,
 }
@@ -37,16 +36,7 @@ impl<'a> Console<'a> {
         });
         let url = url.expect("`hopmesh web` prints its URL");
 
-        let cookies = machine.folder().join("cookies").display().to_string();
-        let words = [
-            "curl",
-            "-sSf",
-            "-c",
-            &cookies,
-            "-w",
-            "%{redirect_url}",
-            &url,
-        ];
+        let words = ["curl", "-sSf", "-w", "%{redirect_url}", &url];
         let location = machine.run(&words).ok();
         let (site, key) = location
             .split_once("/#key=")
@@ -55,7 +45,6 @@ impl<'a> Console<'a> {
             machine,
             site: site.to_owned(),
             key: format!("Hopmesh-Key: {key}"),
-            cookies,
             _server: server,
         }
     }
@@ -64,9 +53,9 @@ impl<'a> Console<'a> {
     pub(super) fn load(&self, requests: &[&str]) {
         let origin = format!("Origin: {}", self.site);
         for request in FRAME.iter().chain(requests) {
-            let mut words = vec!["curl", "-sS", "--fail-with-body", "-b", &self.cookies];
+            let mut words = vec!["curl", "-sS", "--fail-with-body", "-H", &self.key];
             let url = if request.starts_with('{') {
-                words.extend(["-H", &self.key, "-H", &origin, "--json", request]);
+                words.extend(["-H", &origin, "--json", request]);
                 format!("{}/action", self.site)
             } else {
                 format!("{}/view/{request}", self.site)

@@ -13,6 +13,7 @@
 
 use super::host::overlap;
 use ipnet::IpNet;
+use routing::RouteTable;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use wire::Claims;
@@ -38,6 +39,8 @@ pub struct HostNetworks {
     pub local_addresses: Vec<IpAddr>,
     /// Its addresses in other meshes, which it never advertises.
     pub mesh_addresses: Vec<IpAddr>,
+    /// `routes.direct`: the subnets within these prefixes follow the machine's own routes.
+    pub direct: Vec<IpNet>,
 }
 
 /// The addresses that a network may have on this machine.
@@ -196,7 +199,37 @@ impl Consent {
 
     /// Whether routes to subnets within this prefix are accepted.
     pub(super) fn accepts(&self, prefix: &IpNet) -> bool {
-        self.accepted().any(|accepted| accepted.contains(prefix))
+        self.accepted().any(|accepted| accepted.contains(prefix)) && !self.is_direct(prefix)
+    }
+
+    pub(super) fn is_gateway_or_name_server(&self, address: IpAddr) -> bool {
+        self.networks.local.contains(&address.into())
+            || self.networks.name_servers.contains(&address)
+    }
+
+    pub(super) fn is_direct(&self, prefix: &IpNet) -> bool {
+        self.networks.direct.iter().any(|it| it.contains(prefix))
+    }
+
+    /// The networks around this machine, which its exit does not open. They include the nearby IPv6
+    /// prefixes that a router announces, but not the machine's own addresses: the policy treats
+    /// those as it does its mesh addresses.
+    pub(super) fn surroundings(&self) -> RouteTable<bool> {
+        let HostNetworks {
+            local,
+            routed,
+            local_addresses,
+            ..
+        } = &self.networks;
+        let announced = routed.iter().filter(|it| it.addr().is_ipv6());
+        let mut table = RouteTable::default();
+        for prefix in local.iter().chain(announced).filter(|it| is_narrow(it)) {
+            table.insert(*prefix, true);
+        }
+        for own in local_addresses {
+            table.insert((*own).into(), false);
+        }
+        table
     }
 
     /// The value of `routes.accept` that accepts a prefix in addition to those that are accepted
@@ -208,12 +241,10 @@ impl Consent {
             .collect()
     }
 
-    /// The value of `routes.accept` that no longer accepts a prefix.
-    pub(super) fn accepted_without(&self, prefix: &IpNet) -> Vec<String> {
-        self.accepted()
-            .filter(|accepted| !accepted.contains(prefix))
-            .map(IpNet::to_string)
-            .collect()
+    /// The value of `routes.direct` that also contains a prefix.
+    pub(super) fn direct_with(&self, prefix: &IpNet) -> Vec<String> {
+        let direct = self.networks.direct.iter().chain([prefix]);
+        direct.map(IpNet::to_string).collect()
     }
 
     fn accepted(&self) -> impl Iterator<Item = &IpNet> {

@@ -23,7 +23,7 @@ use wire::{Name, NodeId};
 pub enum ExitChoice {
     /// The first of these that works. There are 1 to [`EXITS_MAX`].
     Ordered(Vec<NodeId>),
-    /// The one with the shortest round trip.
+    /// The one with the shortest round trip, among those that an admin runs or has approved.
     Fastest,
 }
 
@@ -96,11 +96,8 @@ impl Naming {
             None => vec![],
             Some(ExitChoice::Ordered(nodes)) => nodes.clone(),
             Some(ExitChoice::Fastest) => {
-                let is_other = |node: &NodeId| *node != members.own().node;
-                let nodes = self.subnets.offers.keys().copied().filter(is_other);
-                let usable = nodes.filter(|node| self.is_usable_exit(node, members));
                 // Exits that are off must not take the places of the others.
-                let mut usable: Vec<NodeId> = usable.collect();
+                let mut usable: Vec<NodeId> = self.automatic_exits(members).collect();
                 usable.sort_by_key(|node| {
                     (
                         self.subnets.silent.contains(node),
@@ -111,6 +108,15 @@ impl Naming {
                 usable
             }
         }
+    }
+
+    /// The exits among which [`ExitChoice::Fastest`] chooses.
+    pub(crate) fn automatic_exits(&self, members: &Members) -> impl Iterator<Item = NodeId> {
+        self.subnets.offers.keys().copied().filter(|node| {
+            *node != members.own().node
+                && self.is_usable_exit(node, members)
+                && self.is_vouched_exit(node, members)
+        })
     }
 
     /// Whether the owner has named a node as an exit, or this machine uses it.
@@ -153,7 +159,13 @@ impl Naming {
             (doubt, round_trip.unwrap_or(Duration::ZERO))
         };
         let Some(best) = connected.iter().min_by_key(|peer| merit(peer)) else {
-            return self.subnets.exit.or(candidates.first().copied());
+            let may_stay =
+                |exit: &NodeId| !is_fastest || self.is_vouched_exit(exit, context.members);
+            return self
+                .subnets
+                .exit
+                .filter(may_stay)
+                .or(candidates.first().copied());
         };
 
         // Another exit has another public address, which ends all connections.
@@ -169,6 +181,11 @@ impl Naming {
 
     fn is_usable_exit(&self, node: &NodeId, members: &Members) -> bool {
         self.is_exit(node) && self.is_approved_exit(node, members)
+    }
+
+    /// Whether an admin runs a node, or has approved it as an exit.
+    fn is_vouched_exit(&self, node: &NodeId, members: &Members) -> bool {
+        members.is_admin(node) || self.subnets.rules.approves_exit(&members.machine_id(node))
     }
 
     /// Whether a node has the approval for exits, or needs none.
@@ -322,6 +339,9 @@ impl Naming {
         // Both sides check the approval, because either may run a version that ignores it.
         if self.is_approved_exit(&context.own().node, context.members) {
             routes.is_exit = families(&self.subnets.emitted.served);
+        }
+        if routes.is_exit != ByFamily::default() {
+            routes.surroundings = self.subnets.consent.surroundings();
         }
 
         // If the node is no longer a member, it has no advertised routes.

@@ -5,15 +5,16 @@
 //! members in ceded prefixes         ──▶ dropped; on a public member, the machine's own routes
 //! the mesh, active subnets          ──▶ the interface
 //! approved subnets without a route  ──▶ dropped
+//! approved subnets, not accepted    ──▶ dropped; on a public member, the machine's own routes
 //! ```
 
 use super::consent::is_narrow;
 use super::{Context, Naming, RouteRefusal, RouteState};
-use crate::members::Members;
+use crate::members::{Members, Property};
 use ipnet::IpNet;
 use problem::Problem;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use wire::Claims;
 use wire::address::ipv6_prefix;
 use wire::record::AdvertisedRoute;
@@ -34,12 +35,38 @@ pub struct HostRoutes {
     /// Approved subnets without a usable router, and addresses that both a member and a local
     /// network claim. Packets to them are dropped.
     pub blocked: Vec<IpNet>,
+    /// The addresses that both claim, if the gateway or a name server has them. They are in `local`,
+    /// but get only DNS, DHCP and ICMP.
+    pub essential: Vec<IpNet>,
+    /// Approved subnets that this machine does not accept, or whose routers it may not use, as after
+    /// its revocation. Packets to them must not pass the gateway.
+    pub unaccepted: Vec<IpNet>,
+    /// The prefixes for which that holds while the node is stopped.
+    pub fenced: Box<Fenced>,
     /// Parts of the mesh's prefixes and of subnets that this machine reaches without the mesh.
     pub local: Vec<IpNet>,
     /// Subnets that this machine is a router for, and the default routes if it is an exit.
     pub served: Vec<AdvertisedRoute>,
     /// Whether the mesh carries this machine's broadcasts.
     pub carries_broadcast: bool,
+}
+
+impl HostRoutes {
+    /// Whether the packets to an approved subnet are dropped.
+    pub(super) fn blocks(&self, subnet: &IpNet) -> bool {
+        self.blocked.contains(subnet) || self.unaccepted.contains(subnet)
+    }
+}
+
+/// The destinations that a machine reaches through the mesh, on an attached network, or not at all.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Fenced {
+    /// The network's own prefixes.
+    pub ranges: Vec<IpNet>,
+    /// Approved subnets.
+    pub subnets: Vec<IpNet>,
+    /// The machine's name servers within these prefixes.
+    pub name_servers: Vec<IpAddr>,
 }
 
 /// The addresses that the network has on this machine.
@@ -95,41 +122,14 @@ impl Naming {
         let mut blocked: Vec<IpNet> = of(is_lost).filter(is_blocked).collect();
 
         let network = own.network_prefixes();
-        let parts = network.iter().flat_map(|prefix| {
-            self.subnets
-                .reached()
-                .filter_map(|reached| overlap(prefix, &reached))
-        });
         let taken: Vec<IpNet> = of(|state| matches!(state, RouteState::Active(_))).collect();
-        let subnet_parts = taken.iter().chain(&blocked).flat_map(|subnet| {
-            self.subnets
-                .rivals_of(*subnet)
-                .filter_map(|rival| overlap(subnet, &rival))
-        });
-
-        let mut local: BTreeSet<IpNet> = parts
-            .chain(subnet_parts)
-            .chain(consent.ceded.iter().copied())
-            .collect();
+        let mut local = self.local_parts(&network, &taken, &blocked);
         let mesh = network
             .into_iter()
             .filter(|prefix| !local.contains(prefix))
             .collect();
 
-        let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
-        let within = self
-            .member_prefixes(&local, context.members)
-            .filter(|it| own.is_of_network(it) && is_local(it));
-        let (members, contested): (Vec<IpNet>, Vec<IpNet>) =
-            within.partition(|it| consent.grants(it));
-
-        // Neither side gets a contested address: an admin could pose as the router, and a DHCP
-        // server as a member. On a public member, the address is not even blocked.
-        let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
-        let contested: Vec<IpNet> = contested
-            .into_iter()
-            .filter(|it| is_host(it) && !consent.is_public)
-            .collect();
+        let [members, essential, contested] = self.members_within(&local, context.members);
         local.retain(|part| !members.contains(part) && !contested.contains(part));
         blocked.extend(contested);
 
@@ -142,7 +142,13 @@ impl Naming {
             .filter_map(|prefix| self.subnets.offer(&own.node, &prefix))
             .chain(exit.copied())
             .collect();
+        let fenced = Box::new(self.fenced(context.members));
+        let is_routed = |it: &IpNet| consent.accepts(it) && self.subnets.states.contains_key(it);
+        let subnets = fenced.subnets.iter().copied();
         HostRoutes {
+            unaccepted: subnets.filter(|it| !is_routed(it)).collect(),
+            fenced,
+            essential,
             mesh,
             members,
             nearby,
@@ -151,6 +157,79 @@ impl Naming {
             local: local.into_iter().collect(),
             served,
             carries_broadcast,
+        }
+    }
+
+    /// The members' addresses within local networks: those that lead into the mesh, the contested
+    /// ones of the gateway and the name servers, and the other contested ones.
+    fn members_within(&self, local: &BTreeSet<IpNet>, members: &Members) -> [Vec<IpNet>; 3] {
+        let (own, consent) = (members.own(), &self.subnets.consent);
+        let is_local = |address: &IpNet| local.iter().any(|part| part.contains(address));
+        let within = self
+            .member_prefixes(local, members)
+            .filter(|it| own.is_of_network(it) && is_local(it));
+        let (granted, contested): (Vec<IpNet>, Vec<IpNet>) =
+            within.partition(|it| consent.grants(it));
+
+        // Neither side gets a contested address: an admin could pose as the router, and a DHCP
+        // server as a member. On a public member, the address is not even blocked.
+        let is_host = |prefix: &IpNet| prefix.prefix_len() == prefix.max_prefix_len();
+        let (essential, contested): (Vec<IpNet>, Vec<IpNet>) = contested
+            .into_iter()
+            .filter(|it| is_host(it) && !consent.is_public)
+            .partition(|it| consent.is_gateway_or_name_server(it.addr()));
+        [granted, essential, contested]
+    }
+
+    /// The parts of the network's prefixes and of subnets that this machine reaches without the mesh.
+    fn local_parts(
+        &self,
+        network: &[IpNet],
+        taken: &[IpNet],
+        blocked: &[IpNet],
+    ) -> BTreeSet<IpNet> {
+        let subnets = &self.subnets;
+        let mut parts = BTreeSet::from_iter(subnets.consent.ceded.iter().copied());
+        for prefix in network {
+            parts.extend(subnets.reached().filter_map(|it| overlap(prefix, &it)));
+        }
+        for subnet in taken.iter().chain(blocked) {
+            let rivals = subnets.rivals_of(*subnet);
+            parts.extend(rivals.filter_map(|it| overlap(subnet, &it)));
+        }
+
+        // A DHCP server can name a name server anywhere, so only those near this machine count.
+        for subnet in blocked.iter().filter(|it| subnets.is_nearby(it)) {
+            let servers = subnets.consent.networks.name_servers.iter().copied();
+            parts.extend(servers.filter(|it| subnet.contains(it)).map(IpNet::from));
+        }
+        parts
+    }
+
+    /// Strangers choose the prefixes of an open network, so a public member fences off only those
+    /// that it has granted.
+    fn fenced(&self, members: &Members) -> Fenced {
+        let (own, consent) = (members.own(), &self.subnets.consent);
+        let mut ranges = own.network_prefixes().to_vec();
+        ranges.retain(|range| !consent.is_public || consent.grants(range));
+
+        // A suspension or a ledger in doubt ends no approval.
+        let routers = members.known_with(Property::Prefixes);
+        let routers = routers.filter(|router| !members.is_former(&router.node));
+        let approved = BTreeSet::from_iter(routers.flat_map(Claims::routed_prefixes));
+        let mut subnets = Vec::from_iter(approved);
+        subnets.retain(|subnet| {
+            (!consent.is_public || consent.accepts(subnet))
+                && !consent.is_direct(subnet)
+                && !own.prefixes.contains(subnet)
+        });
+
+        let mut name_servers = consent.networks.name_servers.clone();
+        name_servers.retain(|server| ranges.iter().chain(&subnets).any(|it| it.contains(server)));
+        Fenced {
+            ranges,
+            subnets,
+            name_servers,
         }
     }
 
@@ -234,7 +313,10 @@ fn is_lost(state: &RouteState) -> bool {
         RouteState::Active(_)
         | RouteState::Serving
         | RouteState::Rejected(
-            RouteRefusal::NotAccepted | RouteRefusal::PublicMember | RouteRefusal::PublicAddresses,
+            RouteRefusal::NotAccepted
+            | RouteRefusal::Direct
+            | RouteRefusal::PublicMember
+            | RouteRefusal::PublicAddresses,
         ) => false,
     }
 }

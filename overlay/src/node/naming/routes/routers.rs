@@ -2,7 +2,8 @@
 //!
 //! 1. The first that admins have ranked, unless it is silent, has just returned, or cannot forward.
 //! 2. Otherwise the nearest that answers. The current one stays unless another is clearly nearer.
-//! 3. If that is silent too, the router of a wider subnet carries the packets meanwhile.
+//!
+//! **Must never** choose the router of a wider subnet: another device may have the address there.
 
 use super::{Context, Naming, RouteState};
 use crate::limits::{ROUND_TRIP_INTERVAL, ROUTER_RECOVERY_REVIEWS, ROUTER_TRIES};
@@ -72,15 +73,14 @@ impl Naming {
     fn wake_routers(&mut self, context: Context<'_>) {
         let mut wanted = BTreeSet::new();
         for (prefix, current) in self.active() {
-            let cover = self.cover_of(prefix).map(|(_, router)| router);
-            let carrier = context.peers.get(&cover.unwrap_or(current));
+            let carrier = context.peers.get(&current);
             let is_in_use = carrier.is_some_and(|it| it.is_connected() && !it.paths.is_unused());
 
             let place = |node| {
                 self.rank(prefix, node, context.members)
                     .unwrap_or(usize::MAX)
             };
-            let is_better = |node| cover.is_some() || place(node) < place(&current);
+            let is_better = |node| place(node) < place(&current);
             let has_fault = |node| self.fault(node, prefix).is_some();
             let should_take_over =
                 |node| !has_fault(node) && (has_fault(&current) || (is_in_use && is_better(node)));
@@ -116,7 +116,7 @@ impl Naming {
         nodes.filter_map(move |node| context.peers.get(node))
     }
 
-    /// The best router of a prefix, by the first two rules above.
+    /// The best router of a prefix, by the rules above.
     pub(super) fn best_router(
         &self,
         prefix: &IpNet,
@@ -165,29 +165,6 @@ impl Naming {
         self.rank(prefix, node, members)
     }
 
-    /// If the router of a prefix is silent: the longest wider prefix whose router is not, and that
-    /// router.
-    pub(super) fn cover_of(&self, prefix: &IpNet) -> Option<(IpNet, NodeId)> {
-        let router = self.subnets.states.get(prefix)?.router()?;
-        if !self.subnets.silent.contains(&router) {
-            return None;
-        }
-        self.wider_routes(prefix)
-            .find(|(_, router)| !self.subnets.silent.contains(router))
-    }
-
-    /// Whether the subnet of any router lies within that of another.
-    pub(super) fn has_nested_routes(&self) -> bool {
-        self.active()
-            .any(|(prefix, _)| self.wider_routes(prefix).next().is_some())
-    }
-
-    /// The active prefixes around this one and their routers, the longest first.
-    fn wider_routes(&self, prefix: &IpNet) -> impl Iterator<Item = (IpNet, NodeId)> {
-        let wider = std::iter::successors(prefix.supernet(), IpNet::supernet);
-        wider.filter_map(|wider| Some((wider, self.subnets.states.get(&wider)?.router()?)))
-    }
-
     /// Why this machine uses a node as a router, or why not.
     pub(super) fn router_roles(&self, node: &NodeId, context: Context<'_>) -> Vec<RoleReason> {
         let role = |(subnet, current): (&IpNet, NodeId)| {
@@ -196,19 +173,15 @@ impl Naming {
             let is_router = self.routers_of(subnet, context).any(|it| it.node == *node);
             let is_ranked = self.working_rank(subnet, node, context.members).is_some();
 
-            Some(match self.cover_of(subnet) {
-                Some((_, cover)) if cover == *node => RoleReason::CoveringRouter { prefix },
-                _ if !is_router => return None,
-                Some((_, cover)) => RoleReason::CoveredRouter {
-                    prefix,
-                    current: name_of(cover),
-                },
-                None if current != *node => RoleReason::StandbyRouter {
-                    prefix,
-                    current: name_of(current),
-                },
-                None if is_ranked => RoleReason::RankedRouter { prefix },
-                None => RoleReason::NearestRouter { prefix },
+            is_router.then(|| {
+                if current != *node {
+                    let current = name_of(current);
+                    RoleReason::StandbyRouter { prefix, current }
+                } else if is_ranked {
+                    RoleReason::RankedRouter { prefix }
+                } else {
+                    RoleReason::NearestRouter { prefix }
+                }
             })
         };
         self.active().filter_map(role).collect()

@@ -189,18 +189,19 @@ fn it_cannot_leave_a_revocation_behind() {
 }
 
 #[test]
-fn it_does_not_keep_a_service_name_that_the_policy_uses() {
+fn it_needs_a_delegation_for_a_service_name_that_the_policy_uses() {
+    const RULE: &str = "default = 'allow'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n";
     let mut lab = lab_with_runner();
-    policy::publish(
-        &mut lab,
-        0,
-        "default = 'allow'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n",
-    )
-    .unwrap();
-    lab.run(MINUTE);
+    assert!(matches!(
+        policy::publish(&mut lab, 0, RULE),
+        Err(CommandError::ServiceNotDelegated(..))
+    ));
+
     shut_down(&mut lab, 2);
     lab.run(MINUTE);
     publish(&mut lab, 1, web()).unwrap();
+    lab.run(SECOND);
+    policy::publish(&mut lab, 0, RULE).unwrap();
     lab.run(15 * SECOND);
     assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![lab.id(1)])));
 }

@@ -68,6 +68,7 @@ fn plan(interface: &str) -> ResolverPlan {
         servers: vec!["10.77.0.1".parse().unwrap(), "127.0.0.77".parse().unwrap()],
         zones: vec![Zone::new("home.internal").unwrap()],
         is_everything: false,
+        yields_to_tls: false,
         search: None,
     }
 }
@@ -218,7 +219,7 @@ async fn the_search_domain_is_restored_and_removed_after_other_programs_have_wri
     machine.resolver.apply(&plan, &machine.state).await.unwrap();
     assert_eq!(
         machine.host.search_list(),
-        ["lan", "short-names.home.internal"]
+        ["short-names.home.internal", "lan"]
     );
     assert!(!machine.resolver.is_lost());
 
@@ -230,7 +231,7 @@ async fn the_search_domain_is_restored_and_removed_after_other_programs_have_wri
     machine.resolver.apply(&plan, &machine.state).await.unwrap();
     assert_eq!(
         machine.host.search_list(),
-        ["office", "short-names.home.internal"]
+        ["short-names.home.internal", "office"]
     );
 
     // A program that keeps the settings and drops the comments.
@@ -254,7 +255,7 @@ async fn the_domain_of_the_hosts_name_is_still_searched() {
     machine.resolver.apply(&plan, &machine.state).await.unwrap();
     assert_eq!(
         machine.host.search_list(),
-        ["office.example", "short-names.home.internal"]
+        ["short-names.home.internal", "office.example"]
     );
     fs::write(kernel.join("hostname"), "desk\n").unwrap();
     assert!(!machine.resolver.is_lost());
