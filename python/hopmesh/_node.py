@@ -76,8 +76,13 @@ class Node:
         return self._native.addresses()
 
     async def connect(self, address: str | Address) -> Streams:
-        """Opens a TCP connection through the mesh, like `asyncio.open_connection`. See `resolve` for the address."""
-        return open_streams(await run(self._native.connect(_text(address))), self._flushes)
+        """Opens a TCP connection through the mesh, like `asyncio.open_connection`. See `resolve` for the address.
+
+        The writer's `start_tls` checks the certificate for the host in `address`, unless it gets a `server_hostname`.
+        """
+        text = _text(address)
+        host = text.rsplit(":", 1)[0].strip("[]").removesuffix(".")
+        return open_streams(await run(self._native.connect(text)), self._flushes, host=host)
 
     async def resolve(self, address: str | Address) -> list[Address]:
         """The addresses of `"db:5432"`, `("db", 5432)`, or a service's name alone. The preferred one comes first.

@@ -55,7 +55,7 @@ class Listener(_Port[_native.Listener]):
     async def accept(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, Identity]:
         """Waits for a connection, and returns it with the machine that has opened it. Cancelling it loses none."""
         stream, caller = await self._run(_native.Listener.accept)
-        return *open_streams(stream, self._flushes, is_server=True), Identity(*caller)
+        return *open_streams(stream, self._flushes, host=None), Identity(*caller)
 
     def __aiter__(self) -> Listener:
         return self

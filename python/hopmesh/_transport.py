@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+import sys
+from typing import TYPE_CHECKING, Any
 
 from . import _native
 from ._operation import run
+
+if TYPE_CHECKING:
+    import ssl
 
 # Bytes per write, and the default size of the buffer above which `drain` waits, as in asyncio's own transports.
 _CHUNK = 64 * 1024
@@ -24,16 +28,31 @@ class Flushes(dict["asyncio.Task[None]", "_Transport"]):
     lost = 0
 
 
-def open_streams(stream: _native.Stream, flushes: Flushes, *, is_server: bool = False) -> Streams:
-    """Wraps a connection."""
+class _ClientWriter(asyncio.StreamWriter):
+    """Without a `server_hostname`, asyncio's own `start_tls` accepts a certificate for any name."""
+
+    host: str
+
+    if sys.version_info >= (3, 11):
+
+        async def start_tls(self, sslcontext: ssl.SSLContext, *, server_hostname: str | None = None, **options: Any) -> None:
+            name = self.host if server_hostname is None else server_hostname
+            await super().start_tls(sslcontext, server_hostname=name, **options)
+
+
+def open_streams(stream: _native.Stream, flushes: Flushes, *, host: str | None) -> Streams:
+    """Wraps a connection. `host` is the name or address that was dialled, and `None` for an accepted connection."""
     reader = asyncio.StreamReader()
-    if is_server:
+    is_server = host is None
+    if host is None:
         # `start_tls` takes the server's side only if the protocol has made the writer for a callback.
         writers: list[asyncio.StreamWriter] = []
         _Transport(stream, asyncio.StreamReaderProtocol(reader, lambda _, writer: writers.append(writer)), flushes, is_server)
         return reader, writers.pop()
     protocol = asyncio.StreamReaderProtocol(reader)
-    return reader, asyncio.StreamWriter(_Transport(stream, protocol, flushes, is_server), protocol, reader, asyncio.get_running_loop())
+    writer = _ClientWriter(_Transport(stream, protocol, flushes, is_server), protocol, reader, asyncio.get_running_loop())
+    writer.host = host
+    return reader, writer
 
 
 async def flush(flushes: Flushes) -> None:

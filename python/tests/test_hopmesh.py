@@ -1,6 +1,7 @@
 """Tests of the installed package, with several nodes in one process: `python -m unittest discover python/tests`."""
 
 import asyncio
+import shutil
 import ssl
 import subprocess
 import sys
@@ -109,6 +110,29 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(await reader.readexactly(300_000), bytes(300_000))
         writer.close()
         remote_writer.close()
+
+    @unittest.skipIf(sys.version_info < (3, 11) or not shutil.which("openssl"), "it needs Python 3.11 and openssl")
+    async def test_tls_checks_the_dialled_name(self) -> None:
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        with tempfile.TemporaryDirectory() as folder:
+            request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=db -addext subjectAltName=DNS:db -keyout key -out crt"
+            subprocess.run(request.split(), cwd=folder, check=True, capture_output=True)
+            server.load_cert_chain(f"{folder}/crt", f"{folder}/key")
+            client = ssl.create_default_context(cafile=f"{folder}/crt")
+
+        async def handshake(address: str, name: str | None = None) -> BaseException | None:
+            _, writer = await self.client.connect(address)
+            _, remote_writer, _ = await self.listener.accept()
+            both = writer.start_tls(client, server_hostname=name), remote_writer.start_tls(server)
+            outcome, _ = await asyncio.gather(*both, return_exceptions=True)
+            writer.transport.abort()
+            remote_writer.transport.abort()
+            return outcome
+
+        self.assertIsNone(await handshake("db"))
+        self.assertIsNone(await handshake("db:5432"))
+        self.assertIsInstance(await handshake("server:5432"), ssl.SSLCertVerificationError)
+        self.assertIsNone(await handshake("server:5432", "db"))
 
     async def test_a_revoked_node_says_so(self) -> None:
         await self.client.resolve("db")
