@@ -40,6 +40,10 @@ pub(crate) enum Request {
     RemoveDevice {
         name: String,
     },
+    /// Without names, it moves all devices. The reply has the names of those that it has moved.
+    MoveDevices {
+        names: Vec<String>,
+    },
     /// The reply is the [`Rules`] of each device, by name.
     Devices,
     /// The reply is a list of [`hub_broker::SessionSummary`].
@@ -143,9 +147,14 @@ pub(crate) async fn answer(hub: &Hub, request: Request, mut caller: Caller) {
             },
             Ok(()),
         ) => {
-            caller.reply(add_device(hub, name, rules, password)).await;
+            caller
+                .reply(add_device(hub, name, rules, password).await)
+                .await;
         }
         (Request::RemoveDevice { name }, Ok(())) => caller.reply(remove_device(hub, &name)).await,
+        (Request::MoveDevices { names }, Ok(())) => {
+            caller.reply(move_devices(hub, names).await).await;
+        }
         (Request::Devices, Ok(())) => {
             let devices = hub.lan.devices.watch().borrow().clone();
             let rules = devices
@@ -169,14 +178,16 @@ async fn topics(hub: &Hub, user: &Subject, filter: &str) -> Result<Vec<TopicSumm
         .with(|broker, _| broker.topics(filter, &grants)))
 }
 
-fn add_device(hub: &Hub, user: String, rules: Rules, password: Password) -> Result<DeviceSettings> {
-    let (rules, password) = hub.lan.devices.add(&user, rules, password)?;
+async fn add_device(
+    hub: &Hub,
+    user: String,
+    rules: Rules,
+    password: Password,
+) -> Result<DeviceSettings> {
+    let here = hub.lan.locate().await;
+    let (rules, password) = hub.lan.devices.add(&user, rules, password, &here)?;
     let certificate = rules.needs_tls.then(|| hub.lan.certificate()).transpose()?;
-    let port = if rules.needs_tls {
-        hub.settings.tls_port
-    } else {
-        hub.settings.mqtt_port
-    };
+    let port = hub.settings.device_port(rules.needs_tls);
 
     hub.lan.update_listeners();
     let listeners = hub
@@ -193,6 +204,13 @@ fn add_device(hub: &Hub, user: String, rules: Rules, password: Password) -> Resu
         rules,
         certificate,
     })
+}
+
+async fn move_devices(hub: &Hub, names: Vec<String>) -> Result<Vec<String>> {
+    let here = hub.lan.locate().await;
+    let moved = hub.lan.devices.relocate(names, &here)?;
+    hub.lan.update_listeners();
+    Ok(moved)
 }
 
 fn remove_device(hub: &Hub, name: &str) -> Result<()> {

@@ -1,9 +1,9 @@
 //! The devices on the LAN that may connect without being members: their passwords and their topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use data_encoding::BASE32_DNSSEC;
 use hub_engine::{Action, Grants};
 use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::file;
+use crate::lan::survey::Site;
 use crate::limits::{
     DEVICE_FILTERS_MAX, DEVICES_MAX, FINGERPRINT_ITERATIONS, NAME_MAX, PASSWORD_ITERATIONS,
 };
@@ -40,6 +41,8 @@ pub(crate) struct Devices {
 pub(crate) struct Device {
     pub(crate) rules: Rules,
     password: PasswordHash,
+    /// The LANs of the machine when the device was added or moved. Version 0.3 has stored none.
+    pub(crate) sites: Option<BTreeSet<Site>>,
 }
 
 /// The rights of a device.
@@ -81,13 +84,14 @@ impl Devices {
         self.all.subscribe()
     }
 
-    /// Adds a device, or changes it. It keeps the topics that `rules` leaves out. Returns its
-    /// rules, and its password if that is a new random one.
+    /// Adds a device, or changes it. A known device keeps its LANs, and the topics that `rules`
+    /// leaves out. Returns its rules, and its password if that is a new random one.
     pub(crate) fn add(
         &self,
         name: &str,
         rules: Rules,
         password: Password,
+        here: &BTreeSet<Site>,
     ) -> Result<(Rules, Option<String>)> {
         let is_plain = name
             .bytes()
@@ -103,6 +107,8 @@ impl Devices {
             "this hub has {DEVICES_MAX} devices: remove one with `hopmesh hub device remove`"
         );
         let rules = rules.complete(name, earlier.as_ref().map(|device| &device.rules))?;
+        let sites = earlier.as_ref().and_then(|device| device.sites.clone());
+        let sites = sites.filter(|sites| !sites.is_empty());
         // 24 characters, because some devices limit a password to 32.
         let random = BASE32_DNSSEC.encode(&sdk::random::<15>());
         let (password, shown) = match (password, earlier) {
@@ -123,6 +129,7 @@ impl Devices {
             Device {
                 rules: rules.clone(),
                 password,
+                sites: sites.or(Some(here.clone())),
             },
         );
         self.save(all).map(|()| (rules, shown))
@@ -130,11 +137,55 @@ impl Devices {
 
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         let mut all = self.all.borrow().clone();
-        ensure!(
-            all.remove(name).is_some(),
-            "there is no device {name:?}: `hopmesh hub device list` lists them"
-        );
+        all.remove(name).with_context(|| missing(name))?;
         self.save(all)
+    }
+
+    /// Moves the named devices, or else all, to the machine's current LANs. Returns their names.
+    pub(crate) fn relocate(
+        &self,
+        mut names: Vec<String>,
+        here: &BTreeSet<Site>,
+    ) -> Result<Vec<String>> {
+        ensure!(
+            !here.is_empty(),
+            "this machine is in no LAN: connect it first"
+        );
+        let mut all = self.all.borrow().clone();
+        if names.is_empty() {
+            names.extend(all.keys().cloned());
+        }
+        for name in &names {
+            all.get_mut(name).with_context(|| missing(name))?.sites = Some(here.clone());
+        }
+        self.save(all).map(|()| names)
+    }
+
+    /// Gives the devices of version 0.3 the first LANs that the hub sees. They also get them if the
+    /// disk is full.
+    pub(crate) fn settle(&self, here: &BTreeSet<Site>) -> Result<()> {
+        let has_changed = !here.is_empty()
+            && self.all.send_if_modified(|all| {
+                let unsettled = all.values_mut().filter(|device| device.sites.is_none());
+                let mut has_changed = false;
+                for device in unsettled {
+                    device.sites = Some(here.clone());
+                    has_changed = true;
+                }
+                has_changed
+            });
+        if has_changed {
+            file::write(&self.path, &*self.all.borrow())?;
+        }
+        Ok(())
+    }
+
+    /// The LANs of all devices.
+    pub(crate) fn sites(&self) -> BTreeSet<Site> {
+        let all = self.all.borrow();
+        all.values()
+            .flat_map(|device| device.sites.iter().flatten().cloned())
+            .collect()
     }
 
     fn save(&self, all: BTreeMap<String, Device>) -> Result<()> {
@@ -142,6 +193,10 @@ impl Devices {
         self.all.send_replace(all);
         Ok(())
     }
+}
+
+fn missing(name: &str) -> String {
+    format!("there is no device {name:?}: `hopmesh hub device list` lists them")
 }
 
 impl Device {
@@ -248,6 +303,8 @@ impl PasswordHash {
 mod tests {
     use super::*;
 
+    const NOWHERE: &BTreeSet<Site> = &BTreeSet::new();
+
     #[test]
     fn a_change_keeps_what_it_does_not_name_and_the_file_has_no_password() {
         let directory = tempfile::tempdir().unwrap();
@@ -257,7 +314,9 @@ mod tests {
             needs_tls: true,
             ..Rules::default()
         };
-        let (rules, password) = devices.add("plug", with_tls, Password::Unchanged).unwrap();
+        let (rules, password) = devices
+            .add("plug", with_tls, Password::Unchanged, NOWHERE)
+            .unwrap();
         let password = password.unwrap();
         assert!(rules.grants().allows(Action::Publish, "tele/plug/power"));
         assert!(
@@ -273,7 +332,7 @@ mod tests {
         };
         assert_eq!(
             devices
-                .add("plug", narrow.clone(), Password::Unchanged)
+                .add("plug", narrow.clone(), Password::Unchanged, NOWHERE)
                 .unwrap()
                 .1,
             None
@@ -293,7 +352,9 @@ mod tests {
             subscribe: vec![String::new()],
             ..Rules::default()
         };
-        let (rules, _) = devices.add("plug", deaf, Password::Random).unwrap();
+        let (rules, _) = devices
+            .add("plug", deaf, Password::Random, NOWHERE)
+            .unwrap();
         assert_eq!(
             rules,
             Rules {
@@ -311,7 +372,7 @@ mod tests {
         for name in ["", "#", "+", "a/b"] {
             assert!(
                 devices
-                    .add(name, Rules::default(), Password::Random)
+                    .add(name, Rules::default(), Password::Random, NOWHERE)
                     .is_err(),
                 "{name}"
             );
@@ -320,10 +381,19 @@ mod tests {
             subscribe: vec!["a/#/b".into()],
             ..Rules::default()
         };
-        assert!(devices.add("plug", invalid, Password::Random).is_err());
         assert!(
             devices
-                .add("plug", Rules::default(), Password::Given(String::new()))
+                .add("plug", invalid, Password::Random, NOWHERE)
+                .is_err()
+        );
+        assert!(
+            devices
+                .add(
+                    "plug",
+                    Rules::default(),
+                    Password::Given(String::new()),
+                    NOWHERE
+                )
                 .is_err()
         );
         assert!(devices.watch().borrow().is_empty());

@@ -1,13 +1,15 @@
-//! The listeners for devices on the LAN. A port is open only while a device needs it.
+//! The listeners for devices on the LAN. A port is open only while a device needs it, and only
+//! in the LANs where that device was added.
 //!
 //! A device is a stranger until its CONNECT has the right password. Only then does the broker see
 //! its connection.
 
 mod authority;
+pub(crate) mod survey;
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -26,6 +28,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 
+use self::survey::{Site, Survey};
 use crate::access::Subject;
 use crate::clients::{self, Clients, Refusal};
 use crate::devices::{self, Device, Devices};
@@ -45,6 +48,7 @@ pub(crate) struct Lan {
     authority: PathBuf,
     clients: Rc<Clients>,
     reports: Rc<Reports>,
+    survey: RefCell<Survey>,
     /// Dropping a set closes its listener.
     listeners: RefCell<BTreeMap<Listener, JoinSet<()>>>,
     /// The connections that have not logged in yet, by source.
@@ -90,6 +94,7 @@ impl Lan {
             authority: directory.join("authority.json"),
             clients,
             reports,
+            survey: RefCell::default(),
             listeners: RefCell::default(),
             logins: Quota::new(SOURCE_LOGINS_MAX),
             waiting: RefCell::default(),
@@ -101,13 +106,34 @@ impl Lan {
     pub(crate) async fn run(self: &Rc<Self>) -> ! {
         let mut devices = self.devices.watch();
         loop {
-            self.update_listeners();
+            self.refresh().await;
             let is_empty = devices.borrow_and_update().is_empty();
             tokio::select! {
                 _ = devices.changed() => {}
                 () = sleep(ADDRESS_INTERVAL), if !is_empty => {}
             }
         }
+    }
+
+    /// Looks where the machine is, and updates the listeners.
+    pub(crate) async fn refresh(self: &Rc<Self>) {
+        if !self.devices.watch().borrow().is_empty() {
+            let here = self.locate().await;
+            if let Err(error) = self.devices.settle(&here) {
+                self.warn(
+                    "cannot store the LAN of the devices".into(),
+                    format!("{error:#}"),
+                );
+            }
+        }
+        self.update_listeners();
+    }
+
+    /// The LANs in which the machine is now.
+    pub(crate) async fn locate(&self) -> BTreeSet<Site> {
+        let earlier = self.survey.borrow().clone();
+        self.survey.replace(earlier.renew().await);
+        self.survey.borrow().sites()
     }
 
     /// Opens and closes listeners as the devices need them.
@@ -142,39 +168,43 @@ impl Lan {
         Ok(authority::open(&self.authority)?.pem())
     }
 
-    fn wanted_listeners(&self) -> Vec<Listener> {
-        let devices = self.devices.watch();
-        let mut ports = vec![
-            (self.settings.mqtt_port, false),
-            (self.settings.tls_port, true),
-        ];
-        ports.retain(|(_, has_tls)| {
-            devices
-                .borrow()
-                .values()
-                .any(|device| device.rules.needs_tls == *has_tls)
-        });
-        if ports.is_empty() {
-            return vec![];
-        }
-        let chosen = &self.settings.lan_addresses;
-        let addresses = if chosen.is_empty() {
-            lan_addresses()
-        } else {
-            chosen.clone()
-        };
-        if addresses.is_empty() {
-            let text = "devices cannot connect: this machine has no private address; set \
-                HOPMESH_HUB_LAN_ADDRESSES";
-            self.warn(text.into(), String::new());
-        }
-        let listeners = |ip| {
-            ports.iter().map(move |&(port, has_tls)| Listener {
+    fn wanted_listeners(&self) -> BTreeSet<Listener> {
+        let mut wanted = BTreeSet::new();
+        for (name, device) in &*self.devices.watch().borrow() {
+            let has_tls = device.rules.needs_tls;
+            let port = self.settings.device_port(has_tls);
+            let listener = |ip| Listener {
                 address: SocketAddr::new(ip, port),
                 has_tls,
-            })
-        };
-        addresses.into_iter().flat_map(listeners).collect()
+            };
+            wanted.extend(self.addresses_for(name, device).into_iter().map(listener));
+        }
+        wanted
+    }
+
+    fn addresses_for(&self, name: &str, device: &Device) -> Vec<IpAddr> {
+        if !self.settings.lan_addresses.is_empty() {
+            return self.settings.lan_addresses.clone();
+        }
+
+        let survey = self.survey.borrow();
+        let sites = device.sites.clone().unwrap_or_default();
+        if survey.sites().is_empty() {
+            let text = "devices cannot connect: this machine has no private address, or its \
+                router does not answer; connect it, or set HOPMESH_HUB_LAN_ADDRESSES";
+            self.warn(text.into(), String::new());
+        } else if survey.is_away_from(&sites) {
+            let text = "a device cannot connect, because it was added in another LAN; if it has \
+                moved, or the router is new, run `hopmesh hub device move`";
+            self.warn(text.into(), name.into());
+        }
+        survey.addresses_in(&sites).collect()
+    }
+
+    /// Whether a client is in an attached LAN that has no device.
+    fn is_foreign(&self, client: IpAddr) -> bool {
+        self.settings.lan_addresses.is_empty()
+            && (self.survey.borrow()).is_foreign(client, &self.devices.sites())
     }
 
     fn listen(self: &Rc<Self>, listener: Listener) -> Result<JoinSet<()>> {
@@ -195,6 +225,9 @@ impl Lan {
         let Ok(source) = clients::keep_alive(&stream).and_then(|()| stream.peer_addr()) else {
             return;
         };
+        if self.is_foreign(source.ip()) {
+            return;
+        }
         let refuse = |refusal| {
             self.clients
                 .refuse(refusal, STRANGER, format!("from {}", source.ip()))
@@ -353,19 +386,4 @@ impl Lan {
     fn warn(&self, text: String, detail: String) {
         self.reports.add(Report::new(text, detail, true));
     }
-}
-
-/// The private addresses (RFC 1918, RFC 4193) of all interfaces but tunnels, such as those of
-/// Hopmesh.
-fn lan_addresses() -> Vec<IpAddr> {
-    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let addresses = interfaces
-        .iter()
-        .filter(|interface| !interface.is_p2p())
-        .map(if_addrs::Interface::ip);
-    let is_private = |address: &IpAddr| match address {
-        IpAddr::V4(address) => address.is_private(),
-        IpAddr::V6(address) => address.is_unique_local(),
-    };
-    addresses.filter(is_private).collect()
 }

@@ -39,6 +39,7 @@ mod store;
 
 pub use cli::{hub::HubCommand, mqtt::Client, topic::TopicCommand};
 pub use hub_engine::covers;
+pub use lan::survey::{Site, Survey};
 
 /// The name in this program's paths, and the namespace of its records.
 const PROGRAM: &str = "hub";

@@ -98,6 +98,10 @@ pub(crate) const LOGINS_MAX: usize = 512;
 /// Interval at which the listeners for devices follow the machine's addresses. Devices retry less
 /// often.
 pub(crate) const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for a router to answer ARP. The kernel repeats its request after a second.
+pub(crate) const ROUTER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Interval at which the hub looks for that answer, which usually takes a few milliseconds.
+pub(crate) const ROUTER_POLL: Duration = Duration::from_millis(100);
 
 /// Characters in the name of a program or device. A program's is part of a record's name, which has
 /// at most 128.

@@ -131,7 +131,7 @@ impl Hub {
 
     async fn serve(self: &Rc<Self>, options: &Options, control: &Socket) -> Result<()> {
         spawn_local(self.links.clone().dial_all());
-        self.lan.update_listeners();
+        self.lan.refresh().await;
         tracing::info!("the hub is ready");
 
         let Engines { topics, channels } = &*self.engines;

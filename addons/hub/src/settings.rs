@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     /// Port for devices that use TLS
     #[arg(long, env = "HOPMESH_HUB_TLS_PORT", value_name = "PORT", default_value_t = 8883, value_parser = value_parser!(u16).range(1..))]
     pub(crate) tls_port: u16,
-    /// Address on which devices connect [default: all private addresses of this machine]
+    /// Address on which devices connect [default: those in the LAN where a device was added]
     #[arg(long = "lan-address", env = "HOPMESH_HUB_LAN_ADDRESSES", value_name = "ADDRESS", value_delimiter = ',', value_parser = parse_lan_address)]
     pub(crate) lan_addresses: Vec<IpAddr>,
     /// Origin of web pages that may connect, besides those from localhost
@@ -38,6 +38,14 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(crate) fn device_port(&self, has_tls: bool) -> u16 {
+        if has_tls {
+            self.tls_port
+        } else {
+            self.mqtt_port
+        }
+    }
+
     pub(crate) fn broker(&self) -> hub_broker::Settings {
         let default = hub_broker::Settings::default();
         hub_broker::Settings {

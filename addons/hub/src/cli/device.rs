@@ -12,9 +12,11 @@ use crate::PROGRAM;
 use crate::commands::{DeviceSettings, Request};
 use crate::devices::{Password, Rules};
 
+const NO_DEVICES: &str = "There are no devices. Add one with `hopmesh hub device add NAME`.";
+
 #[derive(Debug, Subcommand)]
 pub(super) enum DeviceAction {
-    /// Let a device connect from the LAN, and print its settings; repeat it to change the device
+    /// Let a device connect from this LAN, and print its settings; repeat it to change the device
     #[command(after_help = "\
 Without --publish and --subscribe, a new device gets the topics that ESPHome, Tasmota and Shelly use for its name.
 
@@ -24,6 +26,12 @@ Examples:
     Add(Add),
     /// List the devices and their topics
     List,
+    /// Let devices connect from this LAN instead of their former one, such as after a new router
+    Move {
+        /// Names of the devices [default: all]
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+    },
     /// Disconnect a device, and delete its password and its sessions
     Remove {
         /// Name of the device
@@ -60,6 +68,16 @@ impl DeviceAction {
             Self::List => {
                 let (devices, _) = call(options, PROGRAM, &Request::Devices).await?;
                 Ok((json!({ "devices": devices }), list(&devices, options)))
+            }
+            Self::Move { names } => {
+                let request = Request::MoveDevices { names };
+                let (moved, _) = call::<Vec<String>>(options, PROGRAM, &request).await?;
+                let text = if moved.is_empty() {
+                    NO_DEVICES.into()
+                } else {
+                    format!("Moved {} to this LAN.", moved.join(", "))
+                };
+                Ok((json!({ "moved": moved }), text))
             }
             Self::Remove { name } => {
                 call::<()>(
@@ -154,7 +172,7 @@ fn describe(settings: &DeviceSettings, is_password_given: bool) -> String {
 
 fn list(devices: &BTreeMap<String, Rules>, options: &Options) -> String {
     if devices.is_empty() {
-        return "There are no devices. Add one with `hopmesh hub device add NAME`.".into();
+        return NO_DEVICES.into();
     }
     let mut table = sdk::Table::new();
     table.row(["NAME", "TLS", "MAY", "TOPICS"].map(str::to_owned));

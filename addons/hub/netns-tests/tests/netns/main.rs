@@ -9,6 +9,7 @@ mod package;
 mod service;
 mod sessions;
 mod topics;
+mod travel;
 
 use std::path::PathBuf;
 

@@ -53,7 +53,8 @@ fn the_hub_is_installed_runs_and_is_purged() {
                 .wait_stdout(DEADLINE, |text| text.find("21.5"))
                 .expect("the subscriber must receive the message");
         });
-    ada.shell("apt-get purge --yes hopmesh-hub && systemctl stop hopmesh@home");
+    ada.shell("apt-get purge --yes hopmesh-hub");
+    ada.shell("systemctl stop hopmesh@home hopmesh-killswitch@home");
     only_the_user_is_left(&ada, &before, "hopmesh-hub");
 }
 
