@@ -69,12 +69,12 @@ impl Permanent {
         Path::new(UNITS).join(self.unit())
     }
 
-    /// The arguments that describe the wire or offer.
+    /// The arguments that describe the wire or offer. Those of version 0.3 imply `--host`.
     #[must_use]
     pub fn command(&self) -> Vec<&str> {
         let arguments = self.arguments.iter().map(String::as_str);
         arguments
-            .filter(|argument| !["--permanent", "--json", "--wide"].contains(argument))
+            .filter(|argument| !["--permanent", "--json", "--wide", "--host"].contains(argument))
             .collect()
     }
 }

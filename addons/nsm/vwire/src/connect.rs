@@ -47,6 +47,7 @@ pub(crate) struct Connect {
 
 impl Connect {
     pub(crate) async fn make_permanent(&self, options: &Options) -> Result<()> {
+        self.target.require_named()?;
         self.resolv_conf
             .as_deref()
             .map(original::check_permanent)
@@ -74,6 +75,7 @@ impl Connect {
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<()> {
+        self.target.require_named()?;
         let backup = permanent::id_from_unit()
             .map(|id| permanent::backup_file(options, &id))
             .transpose()?;

@@ -15,21 +15,37 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::limits::NAMESPACE_POLL;
+use crate::permanent;
 
 const OWN: &str = "/proc/self/ns/net";
 
 /// The options that select a namespace.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Target {
-    /// Network namespace: a name from `ip netns`, or a path [default: that of this command]
+    /// Network namespace: a name from `ip netns`, or a path
     #[arg(long, value_name = "NAME|PATH", group = "namespace")]
     netns: Option<PathBuf>,
     /// Use the network namespace of a running podman or docker container
     #[arg(long, value_name = "ID", group = "namespace")]
     container: Option<String>,
+    /// Use this machine's own network: the other end then reaches all its addresses and ports,
+    /// whatever the access policy says, and an endpoint chooses its routes
+    #[arg(long, group = "namespace")]
+    host: bool,
 }
 
 impl Target {
+    /// Fails unless an option names the namespace. A permanent wire or offer of version 0.3 has none
+    /// if it uses the machine's.
+    pub(crate) fn require_named(&self) -> Result<()> {
+        ensure!(
+            self.host || self.name().is_some() || permanent::id_from_unit().is_some(),
+            "name a namespace with --netns or --container. To open all addresses and ports of \
+             this machine to the other end instead, add --host"
+        );
+        Ok(())
+    }
+
     pub(crate) fn find(&self) -> Result<Namespace> {
         match (&self.netns, &self.container) {
             (Some(path), _) if path.components().count() > 1 => Namespace::at(path.clone()),
@@ -315,6 +331,7 @@ mod tests {
         let target = Target {
             netns: Some(OWN.into()),
             container: None,
+            host: false,
         };
         assert!(
             target

@@ -84,7 +84,7 @@ pub(crate) struct Offer {
     #[arg(long, value_name = "KEY=VALUE", value_parser = crate::label)]
     through: Vec<(String, String)>,
     /// Be a hop of the service: forward its wires through the namespace
-    #[arg(long, group = "kind", requires_all = ["label", "namespace"], conflicts_with_all = ["addresses", "through"])]
+    #[arg(long, group = "kind", requires_all = ["label", "namespace"], conflicts_with_all = ["addresses", "through", "host"])]
     pass_through: bool,
     #[command(flatten)]
     pub(crate) lifetime: Lifetime,
@@ -124,10 +124,8 @@ impl Offer {
                 .register()
                 .await
                 .map_err(|error| Grant::Offer.explain(error, &self.service))?;
-            let mut text = format!("Offering {} as the endpoint {name}.", self.service);
-            let warning = self.warning();
-            text.extend(warning.map(|warning| format!(" Warning: {warning}.")));
-            let json = json!({ "service": self.service, "endpoint": name, "warning": warning });
+            let text = format!("Offering {} as the endpoint {name}.", self.service);
+            let json = json!({ "service": self.service, "endpoint": name });
             agent::ready(options, &text, json)?;
             registration.keep().await
         };
@@ -151,6 +149,10 @@ impl Offer {
     }
 
     fn check(&self) -> Result<()> {
+        // These three say themselves where their wires lead.
+        if !self.exit && !self.vl3 && self.bridge.is_none() {
+            self.target.require_named()?;
+        }
         ensure!(
             crate::is_plain(&self.service),
             "use letters, digits and hyphens in the name of a service"
@@ -181,21 +183,6 @@ impl Offer {
             );
         }
         Ok(())
-    }
-
-    fn warning(&self) -> Option<&'static str> {
-        if self.exit || self.vl3 || self.target.name().is_some() {
-            return None;
-        }
-        if !rustix::process::geteuid().is_root() {
-            return Some(
-                "without --netns or --container, wires need the group hopmesh, and reach all \
-                 addresses here",
-            );
-        }
-        self.bridge
-            .is_none()
-            .then_some("without --netns or --container, clients reach all addresses here")
     }
 
     /// A chain outlives its offers, and would never lead to an endpoint that is not part of it.

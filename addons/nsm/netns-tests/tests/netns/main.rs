@@ -2,6 +2,7 @@
 
 mod frozen;
 mod helper;
+mod host;
 mod network_services;
 mod package;
 mod ports;

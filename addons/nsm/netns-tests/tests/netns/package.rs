@@ -183,7 +183,7 @@ fn a_transfer_through_a_units_wire_survives_kill_9_of_each_service() {
     }
     ada.shell("apt-get purge --yes hopmesh-nsm");
     assert_eq!(device(&ada), "");
-    ada.shell("systemctl stop hopmesh@home");
+    ada.shell("systemctl stop hopmesh@home hopmesh-killswitch@home");
     only_the_user_is_left(&ada, &before, "hopmesh-nsm");
 }
 
@@ -293,7 +293,7 @@ fn make_permanent(ada: &Booted) {
             "cannot find the network namespace",
         ),
         (
-            "ip netns exec site hopmesh wire offer db --permanent",
+            "ip netns exec site hopmesh wire offer db --host --permanent",
             "name this namespace",
         ),
         (&format!("{nobody} {connect}"), "use sudo"),
@@ -420,10 +420,22 @@ fn fail_to_take_over(ada: &Booted) {
 
 /// Adds a permanent exit and a permanent wire without `--netns`, and closes both.
 fn use_the_hosts_namespace(ada: &Booted) {
-    for command in ["offer out --exit", "connect db"] {
+    for command in ["offer out --exit", "connect db --host"] {
         ada.shell(&format!("hopmesh wire {command} --permanent"));
     }
     assert_eq!(states(ada), ["up"; 3]);
+
+    // Version 0.3 has stored such a wire without the option.
+    ada.shell(
+        r#"cd /etc/systemd/system; unit=$(grep -l -e --host hopmesh-wire@*)
+        systemctl stop $unit && sed -i 's/[ ,]"--host"//' $unit && ! grep -e --host $unit &&
+        systemctl daemon-reload && systemctl start $unit"#,
+    );
+    wait_until("the stored wire is up again", 2 * DEADLINE, || {
+        (states(ada) == ["up"; 3]).then_some(())
+    });
+    let error = refusal(ada, "hopmesh wire connect db --host --permanent");
+    assert!(error.contains("already permanent"), "{error}");
     ada.shell(
         "bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire close out && hopmesh wire close db",
     );

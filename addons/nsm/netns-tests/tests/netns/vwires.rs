@@ -191,11 +191,6 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     until("the rest ends with the namespace", || {
         links(&server) == 0 && !wires.iter().any(Agent::runs)
     });
-    assert!(
-        Agent(wire(&a, "offer host"))
-            .text("warning")
-            .contains("all addresses")
-    );
     wire(&a, "close db");
     until("the offer is gone", || {
         !db.runs() && wire(&b, "list") == json!({ "wires": [], "services": [], "permanent": [] })
@@ -312,7 +307,7 @@ fn errors_before_a_request_name_their_remedy() {
         );
     }
     assert!(
-        a.hopmesh(&words("wire offer db --permanent"))
+        a.hopmesh(&words("wire offer db --host --permanent"))
             .stderr
             .contains("needs systemd")
     );
@@ -329,7 +324,7 @@ fn errors_before_a_request_name_their_remedy() {
         "-C",
         &folder,
     ];
-    let rootless = words("unshare -rn ./hopmesh-wire connect db --foreground");
+    let rootless = words("unshare -rn ./hopmesh-wire connect db --host --foreground");
     let error = a
         .run(&[&environment[..], &as_nobody(), &rootless].concat())
         .stderr;
@@ -686,7 +681,7 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
         let _second = hop(&a, &capture);
         until("the chain has healed", || reaches(&client, "10.9.0.1"));
         assert!(
-            a.hopmesh(&["wire", "offer", service, "--foreground"])
+            a.hopmesh(&["wire", "offer", service, "--host", "--foreground"])
                 .stderr
                 .contains("as a/uid/0")
         );
@@ -770,7 +765,9 @@ fn the_policy_decides_who_connects_and_offers() {
         connect(&b, &client, "db"),
     ];
     client.must_ping(ip("10.9.0.1"));
-    let refused = b.hopmesh(&words("wire offer db --foreground")).stderr;
+    let refused = b
+        .hopmesh(&words("wire offer db --host --foreground"))
+        .stderr;
     assert!(
         refused.contains("offer:db") && refused.contains("-uUID"),
         "{refused}"
