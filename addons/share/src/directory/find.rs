@@ -1,5 +1,7 @@
-//! `hopmesh find`: searches a topic, measures the latency to each owner, and compares the keys with
-//! known ones.
+//! `hopmesh find`: searches a topic, and compares the keys with known ones.
+//!
+//! Without `--probe`, it sends nothing to an address that an entry names, now or in a later search.
+//! The entry's owner could otherwise see who searches.
 
 use std::time::Duration;
 
@@ -28,8 +30,11 @@ pub struct FindCommand {
     /// One word, like chess
     #[arg(value_parser = topic, required_unless_present = "forget")]
     topic: Option<String>,
-    /// Do not measure latencies, which shows your IP address to the owners
+    /// Sort the entries by latency, which shows your IP address to their owners
     #[arg(long)]
+    probe: bool,
+    /// The default; accepted for scripts of version 0.3
+    #[arg(long, hide = true, conflicts_with = "probe")]
     no_probe: bool,
     /// Print only the network link of the entry with this key, for `hopmesh join`, and remember the
     /// key
@@ -81,7 +86,8 @@ impl FindCommand {
             found
                 .iter()
                 .for_each(|entry| known.see(&entry.key, &entry.title));
-            let named = found
+            let contacted = if self.probe { &found[..] } else { &[] };
+            let named = contacted
                 .iter()
                 .flat_map(|entry| ipv4(entry.link.location.nodes.clone()));
             // Nodes that have answered come last, so that entries cannot displace them.
@@ -96,7 +102,7 @@ impl FindCommand {
         if let Some(key) = &self.join {
             return self.select(&found, key);
         }
-        if !self.no_probe {
+        if self.probe {
             let measure =
                 async |entry: &mut Found| entry.latency = probe(&network, &entry.link).await;
             stream::iter(&mut found)
@@ -165,7 +171,7 @@ impl FindCommand {
                 .warning(key, title)
                 .map(|warning| format!("  warning  {warning}")),
         );
-        if !self.no_probe {
+        if self.probe {
             let latency = entry
                 .latency
                 .map(|latency| format!("{} ms", latency.as_millis()));

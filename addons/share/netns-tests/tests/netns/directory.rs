@@ -23,7 +23,7 @@ fn find(machine: &Machine, nodes: &[String], options: &[&str]) -> Vec<Value> {
 }
 
 fn list(machine: &Machine, nodes: &[String]) -> Vec<Value> {
-    find(machine, nodes, &["--no-probe"])
+    find(machine, nodes, &[])
 }
 
 fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
@@ -63,7 +63,7 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
     let _link = second.create(&PUBLIC);
     // A busy machine can delay one measurement by more than the difference.
     let both = wait_until("the nearer owner is first", 2 * DEADLINE, || {
-        let both = find(&reader, &nodes, &[]);
+        let both = find(&reader, &nodes, &["--probe"]);
         let latencies: Vec<_> = both
             .iter()
             .filter_map(|entry| entry["latency_ms"].as_f64())
@@ -143,6 +143,27 @@ fn libtorrent_alone_holds_an_entry_that_leads_to_a_network_and_to_more_nodes() {
         stranded.code == Some(1) && stranded.stderr.contains("no DHT node answers"),
         "{stranded:?}"
     );
+}
+
+#[test]
+fn an_owner_sees_a_reader_only_if_that_probes() {
+    let internet = Internet::new();
+    let dht = internet.mainline();
+    let nodes = dht.entries(Implementation::Ours);
+    let [owner, reader] = ["owner", "reader"].map(|name| internet.public(name));
+    owner.up();
+    let agent = Share::start(&owner, &nodes, &[]);
+    let _link = agent.create(&PUBLIC);
+    let datagrams = |options: &[&str]| {
+        let capture = owner.capture(&format!("udp and src {}", reader.underlay4().unwrap()));
+        wait_until("the entry is listed", DEADLINE, || {
+            find(&reader, &nodes, options).pop()
+        });
+        captured_udp(&capture.stop()).len()
+    };
+
+    assert_eq!([datagrams(&[]), datagrams(&["--no-probe"])], [0, 0]);
+    assert_ne!(datagrams(&["--probe"]), 0);
 }
 
 #[test]

@@ -201,6 +201,7 @@ fn the_package_serves_a_visitor_without_a_node_and_then_an_owner() {
         "nginx",
     );
 
-    ada.shell("systemctl stop visit nginx hopmesh@home && apt-get purge --yes hopmesh-share");
+    ada.shell("systemctl stop visit nginx hopmesh@home hopmesh-killswitch@home");
+    ada.shell("apt-get purge --yes hopmesh-share");
     only_the_user_is_left(&ada, &before, "hopmesh-share");
 }
