@@ -9,7 +9,7 @@ Package {
         "hopmesh-work-podman.socket",
         "hopmesh-work-podman.service",
     ],
-    depends: &["dbus-system-bus", "nftables", "systemd (>= 252)"],
+    depends: &["dbus-system-bus", "e2fsprogs", "mount", "nftables", "systemd (>= 252)"],
     recommends: &["catatonit", "restic"],
     scripts: &[
         ("prerm", include_str!("prerm")),

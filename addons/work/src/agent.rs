@@ -99,6 +99,9 @@ pub(crate) struct Settings {
     pub(crate) register: Register,
     /// The disk space for the copies of other machines.
     pub(crate) backup_bytes: Option<u64>,
+    /// The LANs in which each LAN port was offered.
+    #[serde(default)]
+    pub(crate) lan_sites: Vec<(work_model::Share, BTreeSet<hub::Site>)>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<()> {

@@ -123,7 +123,7 @@ impl WorkCommand {
             Command::Logs(logs) => return logs.run(options).await,
             Command::Exec(exec) => return exec.run(options).await,
             Command::Run { name, definition } => {
-                ask(Request::Run(name, definition.into_workload(None)?.into())).await
+                ask(Request::Run(name, definition.read(None)?)).await
             }
             Command::On {
                 topic,
@@ -131,8 +131,7 @@ impl WorkCommand {
                 definition,
             } => {
                 let name = name.unwrap_or_else(|| name_for(&topic));
-                let workload = definition.into_workload(Some(topic))?;
-                ask(Request::Run(name, workload.into())).await
+                ask(Request::Run(name, definition.read(Some(topic))?)).await
             }
             Command::Up(project) => project.up(options).await,
             Command::Pull(project) => follow(Task::Pull(project.load()?)).await,

@@ -1,23 +1,26 @@
 //! The agent's answers to the command line.
 
+mod offer;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use sdk::Screen;
-use sdk::control::{Caller, error_text};
+use sdk::control::Caller;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use work_consensus::owner;
 use work_model::{
-    Attach, Cluster, Content, Internet, Key, Kind, Labels, Machine, Manifest, Mode, Offer, Phase,
-    Replica, State, Workload,
+    Attach, Cluster, Content, Key, Kind, Labels, Machine, Manifest, Mode, Phase, Replica, State,
+    Workload,
 };
 use work_placement::{Head, Obstacle, Verdict};
 use work_runtime::channel::{Channel, Output};
 
-use crate::access::{DEPLOY, HOST};
+use self::offer::{offer, offer_backups, share};
+use crate::access::DEPLOY;
 use crate::agent::Agent;
 use crate::authors::unprotected_workloads;
 use crate::backups::{self, Coverage};
@@ -25,6 +28,7 @@ use crate::calls::{self, Call};
 use crate::objects::{Change, workload_key};
 use crate::operation::{self, while_attended};
 use crate::project::Target;
+use crate::replacement::Definition;
 use crate::terms::Terms;
 use crate::{project, pull, replacement, volumes};
 
@@ -33,7 +37,7 @@ pub(crate) const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
-    Run(String, Box<Workload>),
+    Run(String, Definition),
     /// Creates the claims that need a first content. Returns each seed with its machine.
     Prepare(Target),
     List(Screen),
@@ -95,7 +99,7 @@ pub(crate) async fn answer(agent: &Rc<Agent>, request: Request, mut caller: Call
         return caller.reply::<Report>(Err(error)).await;
     }
     let report = match request {
-        Request::Run(name, workload) => run(agent, &name, workload).await,
+        Request::Run(name, definition) => run(agent, &name, definition).await,
         Request::Prepare(target) => project::prepare(agent, target).await,
         Request::List(screen) => Ok(list(agent, screen)),
         Request::Scale(name, replicas) => scale(agent, &name, replicas).await,
@@ -167,8 +171,12 @@ async fn perform(agent: &Agent, task: Task, client: &mut Channel) -> Result<Repo
     }
 }
 
-async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<Report> {
-    replacement::check(agent, name, &workload).await?;
+async fn run(agent: &Agent, name: &str, definition: Definition) -> Result<Report> {
+    let mut workload = replacement::complete(agent, name, definition).await?;
+    let count = match workload.replicas {
+        1 => String::new(),
+        replicas => format!(" with {replicas} replicas"),
+    };
     // This label lets a service select the workload, as after `kubectl create deployment`.
     workload.template.labels.insert("app".into(), name.into());
     let manifest = Manifest {
@@ -193,7 +201,7 @@ async fn run(agent: &Agent, name: &str, mut workload: Box<Workload>) -> Result<R
         workload_key(name),
         Some(manifest),
         Change::Whole,
-        format!("Submitted {name}; {next}."),
+        format!("Submitted {name}{count}; {next}."),
     )
     .await
 }
@@ -330,59 +338,6 @@ async fn submit(
     Ok(Report {
         text,
         json: json!({"name": key.name, "copies": copies}),
-    })
-}
-
-async fn offer(agent: &Agent, terms: Option<Terms>) -> Result<Report> {
-    let Some(terms) = terms else {
-        agent.withdraw_offer().await?;
-        return Ok(Report {
-            text: "This machine offers nothing.".into(),
-            json: json!({"offer": null}),
-        });
-    };
-
-    if !terms.is_whole() && agent.settings.borrow().offer.is_none() {
-        ensure!(
-            terms == Terms::default(),
-            "a new offer needs --memory and --cpus"
-        );
-        return Ok(Report {
-            text: "This machine runs no replicas until you offer --memory and --cpus.".into(),
-            json: json!({"offer": null}),
-        });
-    }
-
-    let offer = agent.make_offer(terms).await?;
-    let mut text = format!("This machine offers {}.", share(Some(&offer)));
-    if !agent.access.has_any(&agent.node.id, &[HOST]) {
-        let name = agent.mirror.borrow().node_name.clone();
-        text += &format!(
-            "\nIt runs nothing until an admin adds this rule with \
-             `hopmesh policy edit`:\n[[allow]]\nfrom = \"node:{name}\"\nto = \"host:*\""
-        );
-    }
-    if let Err(error) = agent.reserve_addresses().await {
-        text += &format!(
-            "\nIts replicas cannot get addresses yet: {}",
-            error_text(&error)
-        );
-    }
-    Ok(Report {
-        text,
-        json: json!({"offer": offer}),
-    })
-}
-
-fn offer_backups(agent: &Agent, bytes: Option<u64>) -> Result<Report> {
-    agent.change_settings(|settings| settings.backup_bytes = bytes)?;
-    let text = match bytes {
-        Some(bytes) => format!("This machine stores up to {} MiB of backups.", bytes >> 20),
-        None => "This machine takes no further backups. Those that it has remain.".into(),
-    };
-    Ok(Report {
-        text,
-        json: json!({"backup_bytes": bytes}),
     })
 }
 
@@ -570,36 +525,6 @@ fn condition(state: &State, machine: &Machine) -> &'static str {
         _ if machine.offer.is_none() => "-",
         _ => "ready",
     }
-}
-
-fn share(offer: Option<&Offer>) -> String {
-    let Some(offer) = offer else {
-        return "nothing".into();
-    };
-    let mut amounts = format!(
-        "{} MiB, {} CPUs",
-        offer.memory_bytes >> 20,
-        f64::from(offer.millicpus) / 1e3
-    );
-    if offer.disk_bytes > 0 {
-        amounts += &format!(", {} MiB of disk", offer.disk_bytes >> 20);
-    }
-    if offer.is_disk_reserved {
-        amounts += " (reserved)";
-    }
-    match offer.internet {
-        Internet::Direct => amounts += ", internet",
-        Internet::Denied => amounts += ", no internet",
-        Internet::ThroughExit => {}
-    }
-    amounts.extend(
-        offer
-            .labels
-            .iter()
-            .map(|(key, value)| format!(", {key}={value}")),
-    );
-    amounts.extend(offer.shares.iter().map(|share| format!(", {share}")));
-    amounts
 }
 
 async fn why(agent: &Agent, name: &str, screen: Screen) -> Result<Report> {

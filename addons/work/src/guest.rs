@@ -1,11 +1,13 @@
 //! A pod on the mesh: its guest wire, its names, and the ports of the services that select it.
 
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 
 use anyhow::Result;
 use api::{OpenWireRequest, PublishRequest, Wire, WireRole};
 use tokio::time::sleep;
 use tonic::Code;
+use work_compose::project_of;
 use work_runtime::{Action, Isolation, Redirect, Route};
 
 use crate::account::ApiServer;
@@ -59,6 +61,9 @@ pub(crate) async fn keep(
     let mut mirror = agent.mirror.subscribe();
     let mut catalog = agent.services.changes();
     let mut store = agent.store.subscribe();
+    // The firewall of a Compose service follows the other replicas of its project.
+    let has_project = project_of(&pod.context.slot.workload, &pod.context.labels).is_some();
+    let mut network = agent.network.subscribe();
     let mut exposure = pod.exposure.subscribe();
     let mut firewall = Firewall::default();
     let mut published = vec![];
@@ -83,36 +88,8 @@ pub(crate) async fn keep(
             *exposure.borrow_and_update(),
             &services,
         );
-        let mut refused = vec![];
-        for instance in instances
-            .iter()
-            .filter(|instance| !published.contains(*instance))
-        {
-            match agent
-                .node
-                .client()?
-                .services()
-                .publish(instance.clone())
-                .await
-            {
-                // A service whose name is taken must not make the replica unready. The request
-                // that lists its workload may also be on its way.
-                Err(error)
-                    if instance.name != pod.context.slot.workload
-                        && error.code() == Code::FailedPrecondition =>
-                {
-                    if pause == RETRY {
-                        tracing::warn!(
-                            "cannot publish the service {} yet: {}",
-                            instance.name,
-                            error.message()
-                        );
-                    }
-                    refused.push(instance.clone());
-                }
-                result => drop(result?),
-            }
-        }
+        let new = instances.iter().filter(|it| !published.contains(*it));
+        let refused = publish(agent, pod, new, pause == RETRY).await?;
         withdraw(agent, &pod.name, &instances).await?;
         published = instances;
         published.retain(|instance| !refused.contains(instance));
@@ -126,10 +103,43 @@ pub(crate) async fn keep(
             _ = mirror.changed() => {}
             _ = catalog.changed() => {}
             _ = store.changed() => {}
+            _ = network.changed(), if has_project => {}
             _ = exposure.changed() => {}
             () = sleep(pause), if !refused.is_empty() => {}
         }
     }
+}
+
+/// Returns the instances of services whose names are not available.
+async fn publish(
+    agent: &Agent,
+    pod: &Pod,
+    instances: impl Iterator<Item = &PublishRequest>,
+    is_first_attempt: bool,
+) -> Result<Vec<PublishRequest>> {
+    let mut refused = vec![];
+    for instance in instances {
+        let mut services = agent.node.client()?.services();
+        match services.publish(instance.clone()).await {
+            // A service whose name is taken must not make the replica unready. The request that
+            // lists its workload may also be on its way.
+            Err(error)
+                if instance.name != pod.context.slot.workload
+                    && error.code() == Code::FailedPrecondition =>
+            {
+                if is_first_attempt {
+                    tracing::warn!(
+                        "cannot publish the service {} yet: {}",
+                        instance.name,
+                        error.message()
+                    );
+                }
+                refused.push(instance.clone());
+            }
+            result => drop(result?),
+        }
+    }
+    Ok(refused)
 }
 
 async fn connect(
@@ -159,7 +169,7 @@ async fn connect(
     firewall.update(agent, pod).await?;
     server.start(agent, pod).await?;
     let descriptor = Some(client.send_descriptor(device));
-    let internet = crate::internet::access(agent);
+    let internet = crate::internet::access(agent, pod);
     client
         .wires()
         .attach(api::AttachWireRequest {
@@ -176,17 +186,14 @@ impl Firewall {
     /// Applies the current policies and services, and returns the services that lead to the pod.
     async fn update(&mut self, agent: &Agent, pod: &Pod) -> Result<Vec<Service>> {
         let services = agent.services.current().await;
-        let isolation = agent.isolation(&pod.context);
+        let isolation = agent.isolation(&pod.context, &services);
         if self.isolation.as_ref() != Some(&isolation) {
             agent
                 .change_firewall(&pod.name, Action::Isolate(isolation.clone()))
                 .await?;
             self.isolation = Some(isolation);
         }
-        let own: Vec<_> = names::selecting(&pod.context, &services)
-            .filter(|service| agent.connects(&service.name, &pod.context.slot.workload))
-            .cloned()
-            .collect();
+        let own = agent.services_of(&pod.context, &services);
         let redirects = names::redirects(&pod.context, &own);
         if self.redirects.as_ref() != Some(&redirects) {
             agent
@@ -252,6 +259,15 @@ pub(crate) async fn withdraw(agent: &Agent, pod: &str, kept: &[PublishRequest]) 
 }
 
 impl Agent {
+    /// The pod of this machine that has an address.
+    pub(crate) fn local_pod(&self, address: Ipv4Addr) -> Option<Rc<Pod>> {
+        let address = address.to_string();
+        let mirror = self.mirror.borrow();
+        let mut vwires = mirror.vwires.iter();
+        let (id, _) = vwires.find(|(_, vwire)| vwire.addresses.contains(&address))?;
+        self.pods.borrow().get(pod_of(id)?).cloned()
+    }
+
     /// Reserves a block of guest addresses early. An admin must assign the block, and may be
     /// offline when a replica arrives.
     pub(crate) async fn reserve_addresses(&self) -> Result<()> {

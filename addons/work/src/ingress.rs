@@ -12,7 +12,7 @@ mod ownership;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::rc::Rc;
 
 use anyhow::{Context, Result, ensure};
@@ -27,10 +27,8 @@ use work_model::{Backend, BackendPort, Key, Port, Site};
 use self::ownership::{all_sites, describe, owner, sites_in_force};
 use crate::agent::Agent;
 use crate::catalog::Service;
-use crate::guest::pod_of;
 use crate::limits::{INGRESS_CALLS_MAX, INGRESS_TTL_S, RETRY, RETRY_MAX};
 use crate::mirror::Mirror;
-use crate::pod::Pod;
 
 /// The version of our instances. Without one, they would replace a user's instance of that name.
 const VERSION: &str = "ingress";
@@ -45,9 +43,16 @@ pub(crate) struct Ingresses {
     calls: Semaphore,
 }
 
+/// Where the requests for a name go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Target {
+    pod: SocketAddrV4,
+    names_callers: bool,
+}
+
 /// A name that this machine serves. Dropping it ends its task, but does not withdraw the name.
 struct Publication {
-    target: SocketAddrV4,
+    target: Target,
     /// The connection to the daemon. A restarted one may have lost port 443.
     epoch: u64,
     _task: JoinSet<()>,
@@ -115,13 +120,15 @@ fn obstacle(agent: &Agent, services: &[Service], ingress: &Key, site: &Site) -> 
 }
 
 /// The names that this machine should serve, each with the pods that it may use.
-fn wanted_targets(agent: &Agent, services: &[Service]) -> BTreeMap<String, Vec<SocketAddrV4>> {
+fn wanted_targets(agent: &Agent, services: &[Service]) -> BTreeMap<String, Vec<Target>> {
     let store = agent.store.borrow();
     let mut wanted = BTreeMap::new();
     for (name, (_, site)) in sites_in_force(&store) {
         let targets = local_targets(agent, services, &site.backend).unwrap_or_default();
         if !targets.is_empty() {
-            wanted.insert(name.to_owned(), targets);
+            let names_callers = site.names_callers;
+            let targets = targets.into_iter().map(|pod| Target { pod, names_callers });
+            wanted.insert(name.to_owned(), targets.collect());
         }
     }
     wanted
@@ -143,9 +150,17 @@ fn local_targets(
     let mut has_pods = false;
     let mut targets = vec![];
     for target in found.targets(index) {
-        if let Some(pod) = local_pod(agent, *target.ip()) {
+        if let Some(pod) = agent.local_pod(*target.ip()) {
             has_pods = true;
-            targets.extend(is_open(agent, &pod, target.port()).then_some(target));
+            let port = Port {
+                number: target.port(),
+                is_udp: false,
+            };
+            targets.extend(
+                agent
+                    .is_open(&pod.context, services, port)
+                    .then_some(target),
+            );
         }
     }
     ensure!(
@@ -167,27 +182,11 @@ fn port_index(service: &Service, wanted: &BackendPort) -> Option<usize> {
     })
 }
 
-fn local_pod(agent: &Agent, address: Ipv4Addr) -> Option<Rc<Pod>> {
-    let address = address.to_string();
-    let mirror = agent.mirror.borrow();
-    let mut vwires = mirror.vwires.iter();
-    let (id, _) = vwires.find(|(_, vwire)| vwire.addresses.contains(&address))?;
-    agent.pods.borrow().get(pod_of(id)?).cloned()
-}
-
-/// Whether the network policies leave a TCP port open. The pod's firewall cannot tell the proxy's
-/// clients from the machine.
-fn is_open(agent: &Agent, pod: &Pod, number: u16) -> bool {
-    let is_udp = false;
-    let isolation = agent.isolation(&pod.context);
-    isolation.is_none_or(|open| open.ports.contains(&Port { number, is_udp }))
-}
-
 /// The names that this agent or an earlier one has published, and that are no longer wanted.
 fn outdated_names(
     agent: &Agent,
     publications: &BTreeMap<String, Publication>,
-    wanted: &BTreeMap<String, Vec<SocketAddrV4>>,
+    wanted: &BTreeMap<String, Vec<Target>>,
 ) -> BTreeSet<String> {
     let mirror = agent.mirror.borrow();
     let listed = mirror.instances.keys().map(|(name, _)| name);
@@ -203,7 +202,7 @@ fn outdated_names(
 fn update_publications(
     agent: &Rc<Agent>,
     publications: &mut BTreeMap<String, Publication>,
-    wanted: BTreeMap<String, Vec<SocketAddrV4>>,
+    wanted: BTreeMap<String, Vec<Target>>,
 ) {
     let epoch = agent.mirror.borrow().epoch;
     publications.retain(|name, old| {
@@ -228,7 +227,7 @@ fn update_publications(
 }
 
 /// Publishes a name, and does so again after a failure or when the instance disappears.
-async fn keep_published(agent: Rc<Agent>, name: String, target: SocketAddrV4) {
+async fn keep_published(agent: Rc<Agent>, name: String, target: Target) {
     let mut mirror = agent.mirror.subscribe();
     let is_healthy = |mirror: &Mirror| instance(mirror, &name).is_some_and(|one| one.is_healthy);
     let is_gone = |mirror: &Mirror| instance(mirror, &name).is_none();
@@ -253,17 +252,14 @@ async fn keep_published(agent: Rc<Agent>, name: String, target: SocketAddrV4) {
 }
 
 /// Returns a reason if the name has no certificate yet.
-async fn publish(
-    agent: &Agent,
-    name: &str,
-    target: SocketAddrV4,
-) -> Result<Option<String>, Status> {
+async fn publish(agent: &Agent, name: &str, target: Target) -> Result<Option<String>, Status> {
     let request = PublishRequest {
         name: name.into(),
         version: Some(VERSION.into()),
         labels: [(LABEL.into(), "true".into())].into(),
-        port: target.port().into(),
-        to: Some(target.to_string()),
+        port: target.pod.port().into(),
+        to: Some(target.pod.to_string()),
+        identity_headers: target.names_callers,
         https_port: Some(HTTPS_PORT),
         // After a reboot, the node restores the instance before its pod exists.
         health: "tcp".into(),
@@ -273,8 +269,13 @@ async fn publish(
     };
     let _permit = agent.ingresses.calls.acquire().await;
     let reply = agent.node.client()?.services().publish(request).await?;
-    let warning = reply.into_inner().warning;
-    Ok(warning.map(|text| text.trim_end_matches('.').replacen("It has", "it has", 1)))
+    let mut warnings = reply.into_inner().warning_details.into_iter();
+    let pending = warnings.find(|warning| warning.code == "certificate-pending");
+    Ok(pending.map(|it| {
+        it.text
+            .trim_end_matches('.')
+            .replacen("It has", "it has", 1)
+    }))
 }
 
 /// The node's own advice for a taken port names an option that an Ingress lacks.

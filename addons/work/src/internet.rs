@@ -6,14 +6,18 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use api::{AttachWireRequest, InternetAccess};
 use tokio::time::sleep;
-use work_model::Internet;
+use work_model::{Internet, NO_INTERNET};
 
 use crate::agent::Agent;
 use crate::guest::pod_of;
 use crate::limits::{RETRY, SURVEY_INTERVAL};
+use crate::pod::Pod;
 
-/// The value of [`AttachWireRequest::internet`] for the replicas of this machine.
-pub(crate) fn access(agent: &Agent) -> i32 {
+/// The value of [`AttachWireRequest::internet`] for a replica of this machine.
+pub(crate) fn access(agent: &Agent, pod: &Pod) -> i32 {
+    if pod.context.annotations.contains_key(NO_INTERNET) {
+        return InternetAccess::Denied.into();
+    }
     let access = match agent
         .settings
         .borrow()
@@ -54,12 +58,15 @@ pub(crate) async fn follow_offer(agent: Rc<Agent>) {
 }
 
 async fn apply(agent: &Agent) -> Result<()> {
-    let internet = access(agent);
-    let mut outdated = agent.mirror.borrow().vwires.clone();
-    outdated.retain(|id, vwire| {
-        pod_of(id).is_some() && !vwire.interface.is_empty() && vwire.internet != internet
-    });
-    for (id, vwire) in outdated {
+    let vwires = agent.mirror.borrow().vwires.clone();
+    for (id, vwire) in vwires {
+        let pod = pod_of(&id).and_then(|pod| agent.pods.borrow().get(pod).cloned());
+        // A wire without a replica is being closed.
+        let internet = pod.map_or(vwire.internet, |pod| access(agent, &pod));
+        if vwire.interface.is_empty() || vwire.internet == internet {
+            continue;
+        }
+
         let request = AttachWireRequest {
             id,
             descriptor: None,

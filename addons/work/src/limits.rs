@@ -77,6 +77,8 @@ pub(crate) const PROBE_LEASE_S: u32 = 60;
 pub(crate) const RETRY: Duration = Duration::from_millis(500);
 /// The longest pause between retries. Users wait up to this long after they have fixed the cause.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(15);
+/// Interval at which an offered port follows the machine's LAN. Joining another takes about as long.
+pub(crate) const LAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between two plans, so that a burst of records causes few plans.
 pub(crate) const PLAN_PAUSE: Duration = Duration::from_millis(100);
 /// Interval for polling facts that raise no event: installed programs and latency.

@@ -89,9 +89,8 @@ pub(crate) fn instances(
     instances
 }
 
-/// Clients on the mesh use the port of a service at the pod's own address. The pod's known ports
-/// stay as they are.
-pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect> {
+/// Each port of the services that select a pod, with the pod's port behind it.
+pub(crate) fn targets(context: &Context, services: &[Service]) -> Vec<Redirect> {
     let resolve = |service: &Service| -> Vec<Redirect> {
         let target = |index| match service.target_name(index) {
             Some(name) => context.port_names.get(name).copied(),
@@ -102,7 +101,13 @@ pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect
             .filter_map(|(index, (port, _))| Some((*port, target(index)?)))
             .collect()
     };
-    let all: Vec<Redirect> = selecting(context, services).flat_map(resolve).collect();
+    selecting(context, services).flat_map(resolve).collect()
+}
+
+/// Clients on the mesh use the port of a service at the pod's own address. The pod's known ports
+/// stay as they are.
+pub(crate) fn redirects(context: &Context, services: &[Service]) -> Vec<Redirect> {
+    let all = targets(context, services);
     let is_in_use = |port: Port| {
         Some(port) == context.port
             || context

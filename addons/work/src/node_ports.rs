@@ -5,7 +5,7 @@
 //! policy to all packets from there.
 //!
 //! A LAN port, which root has offered, is open at all IPv4 addresses, but only to clients with
-//! private addresses. The machine may also face the internet.
+//! private addresses. The machine may also face the internet, or visit another `lan`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,6 @@ use work_model::{Port, Share};
 
 use crate::agent::Agent;
 use crate::catalog::Service;
-use crate::guest::pod_of;
 use crate::limits::{
     NODE_PORT_BACKLOG, NODE_PORT_CLIENTS_MAX, NODE_PORT_DIAL_TIMEOUT, NODE_PORT_TRIES,
     NODE_PORTS_MAX, RETRY, RETRY_MAX, UDP_CLIENTS_MAX, UDP_TARGET_CHECK_INTERVAL,
@@ -151,6 +150,10 @@ pub(crate) fn problems(agent: &Agent) -> Vec<Problem> {
             None => {
                 "no such service has this port, so deploy it, or repeat the offer with --remove"
             }
+            Some(_) if agent.is_away_from(&listener.share()?) => {
+                "this machine is not in the LAN where the port was offered; to open it here, offer \
+                 it with --remove, and then without"
+            }
             Some(_) => failures.get(&(listener.number, listener.is_udp))?,
         };
         let text = format!("`{}` does not work: {reason}.", listener.share()?);
@@ -224,9 +227,12 @@ impl Listener {
         Ok(socket)
     }
 
-    fn admits(&self, client: IpAddr) -> bool {
-        let is_local = |ip: Ipv4Addr| ip.is_private() || ip.is_link_local() || ip.is_loopback();
-        self.share().is_none() || matches!(client, IpAddr::V4(ip) if is_local(ip))
+    fn admits(&self, agent: &Agent, client: IpAddr) -> bool {
+        let Some(share) = self.share() else {
+            return true;
+        };
+        let is_private = matches!(client, IpAddr::V4(ip) if ip.is_private() || ip.is_link_local());
+        client.is_loopback() || is_private && agent.is_in_lan_of(&share, client)
     }
 
     async fn listen(&self, agent: &Rc<Agent>) -> Result<()> {
@@ -239,7 +245,7 @@ impl Listener {
         let listener = TcpListener::from_std(socket.into())?;
         loop {
             let (client, source) = listener.accept().await?;
-            if !self.admits(source.ip()) {
+            if !self.admits(agent, source.ip()) {
                 continue;
             }
             let Ok(permit) = CLIENTS.try_acquire() else {
@@ -259,7 +265,7 @@ impl Listener {
         let mut policies = agent.store.subscribe();
         loop {
             let (datagram, source) = receive(&socket).await?;
-            if !self.admits(source.ip()) {
+            if !self.admits(agent, source.ip()) {
                 continue;
             }
             let now = Instant::now();
@@ -318,7 +324,14 @@ impl Listener {
         };
         let all = service.targets(index);
         let mut targets = agent.services.choose(&client.to_string(), service, &all);
-        targets.retain(|target| !is_isolated(agent, *target, self.is_udp));
+        targets.retain(|target| {
+            let port = Port {
+                number: target.port(),
+                is_udp: self.is_udp,
+            };
+            let pod = agent.local_pod(*target.ip());
+            pod.is_none_or(|pod| agent.is_open(&pod.context, &services, port))
+        });
 
         let start = usize::from_ne_bytes(sdk::random()) % targets.len().max(1);
         targets.rotate_left(start);
@@ -341,25 +354,6 @@ impl Listener {
         };
         services.iter().find_map(|it| Some((it, index_in(it)?)))
     }
-}
-
-/// Whether a network policy closes this port of a local pod. Its firewall cannot tell relayed
-/// clients from the machine.
-fn is_isolated(agent: &Agent, target: SocketAddrV4, is_udp: bool) -> bool {
-    let address = target.ip().to_string();
-    let mirror = agent.mirror.borrow();
-    let vwire = mirror
-        .vwires
-        .iter()
-        .find(|(_, vwire)| vwire.addresses.contains(&address));
-    let isolation =
-        vwire.and_then(|(id, _)| agent.isolation(&agent.pods.borrow().get(pod_of(id)?)?.context));
-    isolation.is_some_and(|open| {
-        !open.ports.contains(&Port {
-            number: target.port(),
-            is_udp,
-        })
-    })
 }
 
 async fn relay_stream(mut client: TcpStream, targets: Vec<SocketAddrV4>) -> io::Result<()> {

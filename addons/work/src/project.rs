@@ -9,7 +9,9 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use work_compose::{Project, owns};
-use work_model::{Cluster, Content, Key, Kind, Manifest, NodeId, Origin, Phase, Workload};
+use work_model::{
+    Cluster, Content, Key, Kind, Manifest, NodeId, Origin, Phase, PortRange, Workload,
+};
 use work_runtime::channel::Output;
 
 use crate::agent::Agent;
@@ -193,14 +195,15 @@ fn report(agent: &Agent, project: &Project, orphans: &[&str]) -> Report {
         submitted.join(", ")
     );
     for (key, content) in &project.objects {
-        let Content::Service { ports, .. } = content else {
+        let Content::Service { ports, options, .. } = content else {
             continue;
         };
-        for (port, _) in ports {
-            let protocol = if port.is_udp { "/udp" } else { "" };
+        let listed = ports.iter().map(|(port, _)| PortRange::from(*port));
+        for range in listed.chain(options.ranges.clone()) {
+            let protocol = if range.is_udp { "/udp" } else { "" };
             text += &format!(
-                "{}.{}.internal:{}{protocol}\n",
-                key.name, agent.options.network, port.number
+                "{}.{}.internal:{range}{protocol}\n",
+                key.name, agent.options.network
             );
         }
     }

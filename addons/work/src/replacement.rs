@@ -1,14 +1,24 @@
 //! `run` and `on` replace a whole definition. They refuse to take away what the command does not
-//! mention, if that protects data or belongs to another workload.
+//! mention, if that protects data or belongs to another workload. They keep the number of
+//! replicas, which `scale` changes outside the definition.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::{Result, ensure};
-use work_model::{Cluster, Workload};
+use serde::{Deserialize, Serialize};
+use work_model::{Cluster, Mode, Workload};
 
 use crate::agent::Agent;
 use crate::objects::workload_key;
+
+/// A workload as `run` or `on` states it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Definition {
+    pub(crate) workload: Box<Workload>,
+    /// Whether its number of replicas comes from the command or its file.
+    pub(crate) states_replicas: bool,
+}
 
 /// A setting that protects the data of a workload. No change can alter its etcd anyway.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -20,8 +30,13 @@ enum Safeguard<'a> {
     Exclusive,
 }
 
-/// Fails if `new` must not replace the workload of this name.
-pub(crate) async fn check(agent: &Agent, name: &str, new: &Workload) -> Result<()> {
+/// The workload to submit under this name. Fails if it must not replace the current one.
+pub(crate) async fn complete(
+    agent: &Agent,
+    name: &str,
+    definition: Definition,
+) -> Result<Box<Workload>> {
+    let mut new = definition.workload;
     let key = workload_key(name);
     agent.check(&key, None).await?;
     let store = agent.store.borrow();
@@ -31,7 +46,7 @@ pub(crate) async fn check(agent: &Agent, name: &str, new: &Workload) -> Result<(
             "the manifest of {name} has not arrived: switch on a machine that has it, or first run \
              `hopmesh work stop {name}`"
         );
-        return Ok(());
+        return Ok(new);
     };
 
     // Different topics can result in the same name.
@@ -42,7 +57,7 @@ pub(crate) async fn check(agent: &Agent, name: &str, new: &Workload) -> Result<(
         "the workload {name} does not handle this topic: choose another name with --name"
     );
 
-    let kept = safeguards(new);
+    let kept = safeguards(&new);
     let dropped = Vec::from_iter(safeguards(old).difference(&kept).map(ToString::to_string));
     ensure!(
         dropped.is_empty(),
@@ -50,7 +65,11 @@ pub(crate) async fn check(agent: &Agent, name: &str, new: &Workload) -> Result<(
          `hopmesh work stop {name}`, which keeps the data of its volumes",
         dropped.join(" and ")
     );
-    Ok(())
+
+    if !definition.states_replicas && old.mode == Mode::Replicated {
+        new.replicas = old.replicas;
+    }
+    Ok(new)
 }
 
 /// The default name of the workload for a topic filter.

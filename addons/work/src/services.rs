@@ -11,18 +11,17 @@ use std::rc::Rc;
 use anyhow::{Result, ensure};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
-use work_model::{Content, Error, Key, NODE_PORTS, Port, ServiceOptions};
+use work_model::{Content, Error, Key, NODE_PORTS, Port, PortRange, ServiceOptions};
 use work_runtime::limits::TARGETS_MAX;
-use work_runtime::{Action, Isolation, Route};
+use work_runtime::{Action, Route};
 
 use crate::account;
 use crate::agent::{Agent, update};
 use crate::catalog::{self, Instances, Service};
 use crate::limits::{
-    AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, RETRY, RETRY_MAX,
+    AFFINITIES_MAX, DNS_NAME_MAX, FIREWALL_CALLS_MAX, PLAN_PAUSE, PORTS_MAX, RETRY, RETRY_MAX,
 };
-use crate::names::is_selected;
-use crate::pod::{Context, Pod};
+use crate::pod::Pod;
 use crate::store::digest;
 
 pub(crate) struct Services {
@@ -35,6 +34,8 @@ pub(crate) struct Services {
     firewall_calls: Semaphore,
     /// Why a LAN port is closed, by its number and whether it is UDP.
     pub(crate) port_failures: RefCell<BTreeMap<(u16, bool), String>>,
+    /// The machine's LANs, while it offers a port there.
+    pub(crate) survey: RefCell<hub::Survey>,
 }
 
 impl Services {
@@ -44,6 +45,7 @@ impl Services {
             catalog: watch::Sender::default(),
             affinities: RefCell::default(),
             port_failures: RefCell::default(),
+            survey: RefCell::default(),
             firewall_calls: Semaphore::new(FIREWALL_CALLS_MAX),
         }
     }
@@ -99,6 +101,7 @@ pub(crate) async fn follow(agent: Rc<Agent>) {
     tokio::join!(
         keep_catalog(&agent),
         keep_names(&agent),
+        crate::lan::follow(&agent),
         crate::node_ports::serve(&agent)
     );
 }
@@ -195,25 +198,6 @@ impl Agent {
         routes
     }
 
-    /// The effect of the network policies on one pod. As in Kubernetes, its own machine always
-    /// reaches it.
-    pub(crate) fn isolation(&self, context: &Context) -> Option<Isolation> {
-        let mut open: Option<Vec<Port>> = None;
-        let store = self.store.borrow();
-        for (key, version) in &store.versions {
-            if let Content::Policy { selector, ports } = &version.manifest.content
-                && is_selected(context, &key.name, selector)
-                && store.reaches(key, &context.slot.workload)
-            {
-                open.get_or_insert_default().extend(ports.as_ref()?);
-            }
-        }
-        Some(Isolation {
-            ports: open?,
-            clients: self.access.addresses(&self.node.id),
-        })
-    }
-
     /// Sends an action for a pod's firewall to the runner.
     pub(crate) async fn change_firewall(&self, pod: &str, action: Action) -> Result<()> {
         let _permit = self.services.firewall_calls.acquire().await;
@@ -254,6 +238,11 @@ pub(crate) fn check(ports: &[(Port, u16)], options: &ServiceOptions) -> Result<(
     ensure!(
         [0, ports.len()].contains(&options.ports.len()),
         "each port of a service needs its options"
+    );
+    let is_valid = |range: &PortRange| !range.numbers.is_empty() && *range.numbers.start() > 0;
+    ensure!(
+        options.ranges.len() <= PORTS_MAX && options.ranges.iter().all(is_valid),
+        "a service has up to {PORTS_MAX} ranges of ports from 1 to 65535"
     );
     for port in &options.ports {
         if !port.name.is_empty() {

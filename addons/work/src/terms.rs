@@ -53,6 +53,8 @@ impl Terms {
             labels,
             disk_bytes: self.disk_bytes.unwrap_or(disk_bytes),
             is_disk_reserved: self.is_disk_reserved.unwrap_or(last.is_disk_reserved),
+            is_reservation_declined: (self.is_disk_reserved)
+                .map_or(last.is_reservation_declined, |is_reserved| !is_reserved),
             internet: self.internet.unwrap_or(internet),
             shares: last.shares,
         }
@@ -60,8 +62,9 @@ impl Terms {
 }
 
 impl Agent {
-    /// Lets the runner enforce a new offer, and saves it.
-    pub(crate) async fn make_offer(&self, terms: Terms) -> Result<Offer> {
+    /// Lets the runner enforce a new offer, and saves it. Also returns the reason if this machine
+    /// cannot reserve the disk.
+    pub(crate) async fn make_offer(&self, terms: Terms) -> Result<(Offer, Option<String>)> {
         ensure!(
             !terms.labels.contains_key("node"),
             "the label `node` is always the machine's name: choose another"
@@ -70,6 +73,7 @@ impl Agent {
         let _changing = CHANGING.lock().await;
         let settings = self.settings.borrow().clone();
         let last = settings.offer.or(settings.withdrawn_offer);
+        let has_default_disk = last.is_none() && terms.disk_bytes.is_none();
         let mut offer = terms.complete(last.unwrap_or_default());
         validation::check_labels(&offer.labels)?;
         offer.shares = self.runner.call(Request::Shares).await?;
@@ -78,13 +82,34 @@ impl Agent {
             "the labels and paths of the offer are too long together: offer a common parent folder"
         );
 
-        let reserved = offer.is_disk_reserved.then_some(offer.disk_bytes);
-        self.runner.call::<()>(Request::Reserve(reserved)).await?;
+        let obstacle = self.reserve_disk(&mut offer, has_default_disk).await?;
         self.runner
             .call::<()>(Request::Limit(offer.clone()))
             .await?;
-        self.change_settings(|settings| settings.offer = Some(offer.clone()))?;
-        Ok(offer)
+        self.change_settings(|settings| {
+            settings.offer = Some(offer.clone());
+            settings
+                .lan_sites
+                .retain(|(share, _)| offer.shares.contains(share));
+        })?;
+        Ok((offer, obstacle))
+    }
+
+    /// A reservation that exists or is demanded must succeed. For any other, it returns the obstacle.
+    async fn reserve_disk(&self, offer: &mut Offer, may_shrink: bool) -> Result<Option<String>> {
+        let bytes = offer.disk_bytes;
+        if offer.is_disk_reserved || offer.is_reservation_declined {
+            let request = Request::Reserve(offer.is_disk_reserved.then_some(bytes));
+            return self.runner.call(request).await.map(|()| None);
+        }
+
+        let request = Request::TryReserve { bytes, may_shrink };
+        let reserved: Result<u64, String> = self.runner.call(request).await?;
+        if let Ok(bytes) = reserved {
+            offer.disk_bytes = bytes;
+            offer.is_disk_reserved = true;
+        }
+        Ok(reserved.err())
     }
 
     pub(crate) async fn withdraw_offer(&self) -> Result<()> {

@@ -141,11 +141,7 @@ pub fn namespace(name: &str) -> Result<String> {
 /// Whether an object comes from a Compose file of this project. kubectl may have put others into
 /// its namespace.
 pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
-    let is_labelled = |labels: &Labels| {
-        labels
-            .get(PROJECT_LABEL)
-            .is_some_and(|name| name == project)
-    };
+    let is_labelled = |labels| project_of(&key.name, labels).is_some();
     Key::split(&key.name).1 == project
         && match &manifest.content {
             Content::Workload(workload) => is_labelled(&workload.template.labels),
@@ -157,6 +153,12 @@ pub fn owns(project: &str, key: &Key, manifest: &Manifest) -> bool {
             | Content::Backup(_)
             | Content::Ingress(_) => false,
         }
+}
+
+/// The project of the object or replica with this [`Key::name`] and these labels.
+pub fn project_of<'a>(name: &'a str, labels: &Labels) -> Option<&'a str> {
+    let namespace = Key::split(name).1;
+    (labels.get(PROJECT_LABEL)? == namespace).then_some(namespace)
 }
 
 /// Whether a workload is a service of some Compose project.

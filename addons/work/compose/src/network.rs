@@ -7,49 +7,51 @@ use work_model::{Content, NODE_PORTS, Port, PortOptions, Resolver, ServiceOption
 
 use crate::findings::Findings;
 use crate::keys::Keys;
+use crate::ports::Published;
 use crate::service::Services;
 use crate::{deploy, label, ports, units};
+
+const OTHER_PROJECTS: &str = "other projects reach only published ports, at SERVICE.PROJECT";
+
+/// Whether each network is `internal`, by name.
+pub(crate) type Networks = BTreeMap<String, bool>;
 
 /// How others reach a service.
 #[derive(Default)]
 pub(crate) struct Network {
     /// Whether it uses the network of its machine. It then has neither names nor ports.
     pub(crate) is_host: bool,
+    /// Whether all its networks are `internal`, so that it must not reach the internet.
+    pub(crate) is_internal: bool,
     pub(crate) hostname: Option<String>,
     /// Its other names. [`assign_aliases`] turns them into DNS labels.
     pub(crate) aliases: BTreeSet<String>,
-    /// The published ports, each with the container's port.
-    ports: Vec<(Port, u16)>,
+    published: Published,
     /// Whether its names resolve to the replicas instead of a stable address.
     is_round_robin: bool,
 }
 
-/// The names of the networks that the top level declares.
-pub(crate) fn declared(top: &mut Keys<'_>) -> Vec<String> {
-    let mut names = vec![];
+/// The networks that the top level declares.
+pub(crate) fn declared(top: &mut Keys<'_>) -> Networks {
+    let mut networks = Networks::new();
     for (name, mut keys) in top.sections("networks") {
         keys.only("driver", &["bridge", "overlay"]);
-        keys.ignore_because(
-            &["internal"],
-            "the machine decides this; see `hopmesh work offer --no-internet`",
-        );
-        keys.ignore_because(
-            &["external"],
-            "a service of another project has the name SERVICE.PROJECT",
-        );
+        let is_internal = keys.flag("internal");
+        keys.ignore_because(&["external"], OTHER_PROJECTS);
         keys.ignore_because(
             &["ipam", "driver_opts"],
             "the mesh assigns addresses and carries the traffic",
         );
         keys.ignore(&["name", "labels", "attachable", "enable_ipv4", "enable_ipv6"]);
         keys.finish();
-        names.push(name);
+        networks.insert(name, is_internal);
     }
-    if names.iter().any(|name| name != "default") {
-        top.findings
-            .note("Networks do not separate services here: only the access policy does.");
+    if networks.keys().any(|name| name != "default") {
+        top.findings.note(
+            "Networks do not separate the services of a project: only the access policy does.",
+        );
     }
-    names
+    networks
 }
 
 /// Gives each name to one service, and drops those that DNS cannot serve.
@@ -84,17 +86,17 @@ pub(crate) fn assign_aliases(services: &mut Services, findings: &Findings) {
 }
 
 impl Network {
-    pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, declared: &[String]) -> Self {
+    pub(crate) fn read(keys: &mut Keys<'_>, deploy: &mut Keys<'_>, declared: &Networks) -> Self {
         let is_round_robin = deploy.scalar("endpoint_mode", |text| {
             units::is_second(text, ["vip", "dnsrr"])
         });
         let mut network = Self {
             is_host: keys.scalar("network_mode", is_host).unwrap_or_default(),
             hostname: keys.text("hostname"),
-            aliases: network_aliases(keys, declared),
             is_round_robin: is_round_robin.unwrap_or_default(),
             ..Self::default()
         };
+        network.join(keys, declared);
         network.aliases.extend(keys.text("container_name"));
         // A host name with dots is only the container's own.
         network
@@ -110,10 +112,35 @@ impl Network {
             // Docker ignores them too.
             keys.ignore(&["ports"]);
         }
-        network.ports = ports::read(keys);
-        // Every port of a replica is open.
+        network.published = ports::read(keys);
+        // As in Docker, it opens nothing: the project reaches every port anyway.
         keys.ignore(&["expose"]);
         network
+    }
+
+    /// Reads the service's `networks`.
+    fn join(&mut self, keys: &mut Keys<'_>, declared: &Networks) {
+        let mut joined = vec![];
+        for (name, mut settings) in keys.sections("networks") {
+            if name != "default" && !declared.contains_key(&name) {
+                keys.refuse(
+                    "networks",
+                    format!("declare {name} in the file's `networks`"),
+                );
+            }
+            self.aliases
+                .extend(settings.each::<String, _>("aliases", Ok));
+            // These choose between several networks.
+            settings.ignore(&["priority", "gw_priority"]);
+            settings.finish();
+            joined.push(name);
+        }
+
+        if joined.is_empty() {
+            joined.push("default".into());
+        }
+        let is_internal = |name| declared.get(name) == Some(&true);
+        self.is_internal = !self.is_host && joined.iter().all(is_internal);
     }
 
     /// A service for each name. Only the first has the published ports.
@@ -125,27 +152,30 @@ impl Network {
         if self.is_host {
             return vec![];
         }
-        let first = (name, self.service(workload, &self.ports));
-        let others = self
-            .aliases
-            .iter()
-            .map(|alias| (alias.as_str(), self.service(workload, &[])));
+        let first = (name, self.service(workload, &self.published));
+        let others = self.aliases.iter().map(|alias| {
+            (
+                alias.as_str(),
+                self.service(workload, &Published::default()),
+            )
+        });
         [first].into_iter().chain(others).collect()
     }
 
-    fn service(&self, workload: &Workload, ports: &[(Port, u16)]) -> Content {
+    fn service(&self, workload: &Workload, Published { ports, ranges }: &Published) -> Content {
         let port_options = |(port, _): &(Port, u16)| PortOptions {
             node_port: Some(port.number).filter(|number| NODE_PORTS.contains(number)),
             ..PortOptions::default()
         };
         Content::Service {
             selector: workload.template.labels.clone(),
-            ports: ports.to_vec(),
+            ports: ports.clone(),
             options: ServiceOptions {
                 has_all_ports: !self.is_round_robin,
                 // As in Docker, a name does not depend on health, unless updates overlap.
                 includes_unready: !deploy::starts_first(workload),
                 ports: ports.iter().map(port_options).collect(),
+                ranges: ranges.clone(),
                 ..ServiceOptions::default()
             },
         }
@@ -175,10 +205,7 @@ pub(crate) fn resolver(keys: &mut Keys<'_>) -> Resolver {
         "replicas use their machine's DNS server; see `hopmesh dns`",
     );
     keys.ignore_because(&["domainname"], "the mesh has its own domain");
-    keys.ignore_because(
-        &["external_links"],
-        "a service of another project has the name SERVICE.PROJECT",
-    );
+    keys.ignore_because(&["external_links"], OTHER_PROJECTS);
     resolver
 }
 
@@ -208,23 +235,6 @@ fn is_host(mode: &str) -> Result<bool> {
             "each replica has its own address on the mesh: remove it, and use the names of services"
         ),
     }
-}
-
-fn network_aliases(keys: &mut Keys<'_>, declared: &[String]) -> BTreeSet<String> {
-    let mut aliases = BTreeSet::new();
-    for (name, mut settings) in keys.sections("networks") {
-        if name != "default" && !declared.contains(&name) {
-            keys.refuse(
-                "networks",
-                format!("declare {name} in the file's `networks`"),
-            );
-        }
-        aliases.extend(settings.each::<String, _>("aliases", Ok));
-        // These choose between several networks.
-        settings.ignore(&["priority", "gw_priority"]);
-        settings.finish();
-    }
-    aliases
 }
 
 /// DNS ignores case, and reads `_` as `-` in the name of a service.

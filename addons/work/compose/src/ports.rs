@@ -1,48 +1,58 @@
-//! The published ports of a service.
+//! The published ports of a service. The agent closes all others outside the project.
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use anyhow::{Context, Result, ensure};
-use work_model::Port;
+use work_model::{Port, PortRange};
 
 use crate::keys::{Item, Keys};
 use crate::limits::PORTS_MAX;
+
+/// The ports that a service opens to the mesh.
+#[derive(Default)]
+pub(crate) struct Published {
+    /// Each with the container's port.
+    pub(crate) ports: Vec<(Port, u16)>,
+    /// [`work_model::ServiceOptions::ranges`].
+    pub(crate) ranges: Vec<PortRange>,
+}
 
 /// An item of `ports`.
 struct Mapping {
     published: RangeInclusive<u16>,
     targets: RangeInclusive<u16>,
     is_udp: bool,
-    /// Whether Docker would open it on only one address.
+    /// Whether Docker would open it on only one address. The mesh is never meant by that.
     has_address: bool,
 }
 
-/// The published ports, each with the container's port.
-pub(crate) fn read(keys: &mut Keys<'_>) -> Vec<(Port, u16)> {
+pub(crate) fn read(keys: &mut Keys<'_>) -> Published {
     let mut mappings = keys.items("ports", |item| match item {
         Item::Short(text) => Mapping::parse(text),
         Item::Long(keys) => Mapping::parse(&short_form(keys)),
     });
-    if mappings.iter().any(|mapping| mapping.has_address) {
-        keys.findings.note(
-            "The address before a port has no effect: the access policy decides who can connect.",
+    for mapping in mappings.extract_if(.., |mapping| mapping.has_address) {
+        let note = format!(
+            "the address keeps port {} closed, except to the project and to the replica's \
+             machine; remove the address to publish it",
+            mapping.target_range()
         );
-    }
-    let count: usize = mappings.iter().map(|mapping| mapping.targets.len()).sum();
-    if count > PORTS_MAX {
-        mappings.retain(|mapping| !mapping.is_unchanged_range());
-        keys.note(
-            "ports",
-            "the ranges are not listed, but they are open on the mesh",
-        );
+        keys.note("ports", note);
     }
 
-    let mut ports = vec![];
+    let mut published = Published::default();
+    let count: usize = mappings.iter().map(|mapping| mapping.targets.len()).sum();
     for mapping in mappings {
-        let result = mapping.ports().try_for_each(|port| add(&mut ports, port));
-        keys.check("ports", result);
+        if count > PORTS_MAX && mapping.is_unchanged_range() {
+            published.ranges.push(mapping.target_range());
+        } else {
+            let mut ports = mapping.ports();
+            let result = ports.try_for_each(|port| add(&mut published.ports, port));
+            keys.check("ports", result);
+        }
     }
-    ports
+    published
 }
 
 impl Mapping {
@@ -66,17 +76,25 @@ impl Mapping {
             targets.len() == 1 || targets.len() == published.len(),
             "{text}: the two ranges differ in length"
         );
-        let address = parts.next().unwrap_or_default();
+        let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
+        let is_any = address.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
         Ok(Self {
             published,
             targets,
             is_udp: protocol == "udp",
-            has_address: !["", "0.0.0.0", "::", "[::]"].contains(&address),
+            has_address: !address.is_empty() && !is_any,
         })
     }
 
     fn is_unchanged_range(&self) -> bool {
         self.targets.len() > 1 && self.published == self.targets
+    }
+
+    fn target_range(&self) -> PortRange {
+        PortRange {
+            numbers: self.targets.clone(),
+            is_udp: self.is_udp,
+        }
     }
 
     fn ports(self) -> impl Iterator<Item = (Port, u16)> {
@@ -114,7 +132,7 @@ fn add(ports: &mut Vec<(Port, u16)>, new: (Port, u16)) -> Result<()> {
     }
     ensure!(
         ports.len() < PORTS_MAX,
-        "every port is open without this key: list fewer"
+        "list fewer than {PORTS_MAX} ports, or ranges that keep their numbers"
     );
     ports.push(new);
     Ok(())

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use work_model::{Container, Content, Key, Kind, Labels, Template, Workload};
+use work_model::{Container, Content, Key, Kind, Labels, NO_INTERNET, Template, Workload};
 
 use crate::dependency::{self, Need};
 use crate::document::Document;
 use crate::findings::Findings;
 use crate::health::{self, Health};
 use crate::keys::Keys;
-use crate::network::{self, Network};
+use crate::network::{self, Network, Networks};
 use crate::storage::{Declared, Mounts};
 use crate::{PROJECT_LABEL, SERVICE_LABEL, container, deploy, key, label, units};
 
@@ -21,8 +21,7 @@ pub(crate) struct Context<'a> {
     pub(crate) project: &'a str,
     pub(crate) document: &'a Document,
     pub(crate) declared: Declared,
-    /// The names of the declared networks.
-    pub(crate) networks: Vec<String>,
+    pub(crate) networks: Networks,
 }
 
 pub(crate) struct Service {
@@ -68,7 +67,7 @@ impl Service {
                 (SERVICE_LABEL.into(), label(&name)),
             ]
             .into(),
-            annotations: annotations(&mut keys),
+            annotations: annotations(&mut keys, &network),
             hostname: network.hostname.clone(),
             resolver: network::resolver(&mut keys),
             stop_grace_s: keys.scalar("stop_grace_period", units::seconds),
@@ -143,13 +142,17 @@ fn is_active(keys: &mut Keys<'_>, document: &Document) -> bool {
         || active.any(|name| name == "*" || profiles.iter().any(|profile| profile == name))
 }
 
-fn annotations(keys: &mut Keys<'_>) -> Labels {
+fn annotations(keys: &mut Keys<'_>, network: &Network) -> Labels {
     keys.ignore_because(&["label_file"], "no program reads labels here");
     let pairs = keys
         .pairs("labels")
         .into_iter()
         .chain(keys.pairs("annotations"));
+    let closed = network
+        .is_internal
+        .then(|| (NO_INTERNET.into(), "true".into()));
     pairs
         .map(|(name, value)| (name, value.unwrap_or_default()))
+        .chain(closed)
         .collect()
 }

@@ -241,16 +241,17 @@ pub(crate) fn keep_hidden(
     kept
 }
 
-/// A service of Compose passes on all ports, which no field shows. That lasts until an edit removes
-/// its cluster address.
+/// No field shows that a service of Compose publishes ranges, or that it passes on all ports. The
+/// latter lasts until an edit removes its cluster address.
 fn keep_all_ports(previous: &Content, mut new: Content) -> Content {
     if let (Content::Service { options: old, .. }, Content::Service { options, .. }) =
         (previous, &mut new)
-        && old.has_all_ports
-        && options.has_cluster_address
     {
-        options.has_all_ports = true;
-        options.has_cluster_address = old.has_cluster_address;
+        options.ranges.clone_from(&old.ranges);
+        if old.has_all_ports && options.has_cluster_address {
+            options.has_all_ports = true;
+            options.has_cluster_address = old.has_cluster_address;
+        }
     }
     new
 }

@@ -131,6 +131,10 @@ fn overwrite(object: &mut Value, id: &Id, content: &Content) {
         Content::Ingress(sites) => {
             let rules: Value = sites.iter().map(ingress_rule).collect();
             object.set("spec", json!({"rules": rules}));
+            if sites.values().any(|site| site.names_callers) {
+                let annotations = json!({work_model::IDENTITY_HEADERS: "true"});
+                merge(object, &json!({"metadata": {"annotations": annotations}}));
+            }
         }
         Content::Data(values) => {
             let mut data = json!({"data": null, "binaryData": null, "stringData": null});

@@ -178,6 +178,9 @@ pub struct Offer {
     /// published either.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub is_disk_reserved: bool,
+    /// Whether the owner wants no such file system. Otherwise, each new offer tries to get one.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_reservation_declined: bool,
     /// The labels that the selectors of workloads match.
     pub labels: Labels,
     /// How replicas reach the internet. The value is not published, so other machines have the

@@ -5,6 +5,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::is_default;
+
+/// The annotation with which an Ingress sends `Hopmesh-User` and the other identity headers,
+/// whatever its value. A client that may reach a pod directly can forge them.
+pub const IDENTITY_HEADERS: &str = "hopmesh/identity-headers";
+
 /// The sites of an Ingress, by the host in its rules. A rule without a host has the empty one.
 pub type Sites = BTreeMap<String, Site>;
 
@@ -16,6 +22,9 @@ pub struct Site {
     pub name: String,
     /// Where all its requests go.
     pub backend: Backend,
+    /// See [`IDENTITY_HEADERS`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub names_callers: bool,
 }
 
 /// A TCP port of a service.

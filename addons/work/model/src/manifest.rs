@@ -2,6 +2,7 @@
 //! content from each other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
@@ -233,6 +234,9 @@ pub struct ServiceOptions {
     pub external_name: Option<String>,
     /// Either empty, or one entry for each port of the service.
     pub ports: Vec<PortOptions>,
+    /// Further ports that a Compose file publishes unchanged, and that are too many to list.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ranges: Vec<PortRange>,
 }
 
 /// The DNS domain of services, as in Kubernetes.
@@ -291,6 +295,39 @@ pub struct Port {
     pub number: u16,
     /// Whether the protocol is UDP instead of TCP.
     pub is_udp: bool,
+}
+
+/// Consecutive ports of one protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortRange {
+    /// The port numbers, at least 1.
+    pub numbers: RangeInclusive<u16>,
+    /// Whether the protocol is UDP instead of TCP.
+    pub is_udp: bool,
+}
+
+impl PortRange {
+    /// Whether a port has its protocol and one of its numbers.
+    pub fn contains(&self, port: Port) -> bool {
+        self.is_udp == port.is_udp && self.numbers.contains(&port.number)
+    }
+}
+
+impl From<Port> for PortRange {
+    fn from(Port { number, is_udp }: Port) -> Self {
+        let numbers = number..=number;
+        Self { numbers, is_udp }
+    }
+}
+
+/// `80`, or `80-89` for several ports, without the protocol.
+impl fmt::Display for PortRange {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.numbers.clone().into_inner() {
+            (first, last) if first == last => write!(formatter, "{first}"),
+            (first, last) => write!(formatter, "{first}-{last}"),
+        }
+    }
 }
 
 #[cfg(test)]

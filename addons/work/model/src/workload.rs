@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Container, Key, Labels, Port, is_default};
 
+/// The annotation that keeps the replicas of a template from the internet, whatever its value.
+pub const NO_INTERNET: &str = "hopmesh/no-internet";
+
 /// A program, its number of replicas, and the rules for placing them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Workload {
@@ -64,8 +67,8 @@ pub struct Template {
     pub health: String,
     /// The labels that the selectors of services match.
     pub labels: Labels,
-    /// Changing an annotation restarts the replicas. Only `networkservicemesh.io` has another
-    /// effect: it asks for wires.
+    /// Changing an annotation restarts the replicas. Only two have another effect:
+    /// `networkservicemesh.io` asks for wires, and [`NO_INTERNET`] closes the internet.
     pub annotations: Labels,
     /// If set, the first container's command runs once for each message that matches this MQTT
     /// filter.

@@ -27,6 +27,7 @@ mod pods;
 mod probe;
 mod proxy;
 mod registry;
+mod reservation;
 mod resolver;
 mod rootfs;
 mod runtime;

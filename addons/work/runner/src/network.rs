@@ -11,7 +11,7 @@ use nsm_helper::Plan;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::thread::UnshareFlags;
 use tokio::task::spawn_blocking;
-use work_model::{CLUSTER_RANGE, Port};
+use work_model::{CLUSTER_RANGE, PortRange};
 use work_runtime::limits::TARGETS_MAX;
 use work_runtime::{API_ADDRESS, Isolation, Link, Redirect, Route};
 
@@ -176,7 +176,7 @@ pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Resul
             |ip: &IpAddr| format!("{} saddr {ip}", if ip.is_ipv4() { "ip" } else { "ip6" });
         let open = ports
             .iter()
-            .copied()
+            .cloned()
             .map(destination)
             .chain(clients.iter().map(source));
         let rules: String = open.map(|packets| packets + " accept\n").collect();
@@ -192,12 +192,10 @@ pub(crate) async fn isolate(name: &Name, isolation: Option<&Isolation>) -> Resul
         .context("cannot close ports")
 }
 
-fn destination(port: Port) -> String {
-    format!(
-        "{} dport {}",
-        if port.is_udp { "udp" } else { "tcp" },
-        port.number
-    )
+fn destination(ports: impl Into<PortRange>) -> String {
+    let ports = ports.into();
+    let protocol = if ports.is_udp { "udp" } else { "tcp" };
+    format!("{protocol} dport {ports}")
 }
 
 /// Replaces a table of nftables in one transaction. Open connections keep their translation.

@@ -132,30 +132,9 @@ impl Pods {
         self.mutex(name).lock_owned().await
     }
 
-    /// Waits until the volumes of a network are in their place.
-    pub(crate) async fn mount_storage(&self, network: &str) -> Result<()> {
-        let _locked = self.lock_storage(network).await;
-        storage::mount(network).await
-    }
-
-    /// See [`work_runtime::Request::Reserve`].
-    pub(crate) async fn reserve(&self, network: &str, bytes: Option<u64>) -> Result<()> {
-        let _locked = self.lock_storage(network).await;
-        if bytes == storage::reserved_bytes(network) {
-            return Ok(());
-        }
-        ensure!(
-            name::pods(network).is_empty(),
-            "this moves the volumes, so no replica may run here: first run \
-             `hopmesh work offer --withdraw`, and let them stop"
-        );
-        let _no_jobs = transfer::exclude_jobs()?;
-        storage::reserve(network, bytes).await
-    }
-
     /// Held while the volumes of a network are mounted or moved. It is the lock of the empty name,
     /// which no pod has.
-    async fn lock_storage(&self, network: &str) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock_storage(&self, network: &str) -> OwnedMutexGuard<()> {
         let name = Name {
             network: network.into(),
             pod: String::new(),

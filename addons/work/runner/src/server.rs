@@ -64,6 +64,13 @@ async fn answer(pods: &Rc<Pods>, mut stream: UnixStream) -> Result<()> {
     }
     match request {
         Request::Reserve(bytes) => reply(stream, pods.reserve(&network, bytes).await).await,
+        Request::TryReserve { bytes, may_shrink } => {
+            reply(
+                stream,
+                Ok(pods.try_reserve(&network, bytes, may_shrink).await),
+            )
+            .await
+        }
         Request::Limit(offer) => reply(stream, offer::set(pods, &network, &offer).await).await,
         Request::Check(containers) => reply(stream, require_runnable(&containers)).await,
         Request::Pull {

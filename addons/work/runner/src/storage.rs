@@ -19,6 +19,8 @@ use tokio::task::spawn_blocking;
 use crate::limits::{DISK_RESERVE_BYTES, INODE_BYTES};
 use crate::name::{self, PRIVATE, entries};
 
+const CANNOT_MOUNT: &str = "this machine cannot mount a file";
+
 /// The networks that have a directory, a reservation or records of images.
 pub(crate) fn networks() -> BTreeSet<String> {
     let names = entries(directory(""));
@@ -90,17 +92,63 @@ pub(crate) fn unmount(network: &str) -> Result<()> {
     Ok(())
 }
 
+/// The bytes of the machine's disk that a reservation may take.
+pub(crate) fn room() -> u64 {
+    let existing = directory("")
+        .ancestors()
+        .find(|path| path.exists())
+        .map(free_bytes);
+    existing.unwrap_or(0).saturating_sub(DISK_RESERVE_BYTES)
+}
+
+/// Fails at once if this machine cannot create such a reservation.
+pub(crate) async fn require_possible(network: &str, bytes: Option<u64>) -> Result<()> {
+    let Some(bytes) = bytes else {
+        return Ok(());
+    };
+    create_directory(network)?;
+    let home = directory(network);
+    ensure!(
+        reservation(network).exists() || !is_mounted(&home),
+        "{} is a file system already, which caps the replicas",
+        home.display()
+    );
+    run(Command::new("losetup").arg("--find"))
+        .await
+        .context(CANNOT_MOUNT)?;
+    require_room(bytes)
+}
+
+/// Enlarges a reservation in place, while replicas use it. With equal sizes, it completes what a
+/// power failure has interrupted.
+pub(crate) async fn grow(network: &str, old_bytes: u64, new_bytes: u64) -> Result<()> {
+    require_room(new_bytes - old_bytes)?;
+    let (path, home) = (reservation(network), directory(network));
+    let file = File::options().write(true).open(&path)?;
+    let blocks = statvfs(&home)?.f_blocks;
+
+    file.set_len(new_bytes)?;
+    let grown = async {
+        allocate(&path).await?;
+        let script = r#"losetup --set-capacity "$device" && resize2fs "$device""#;
+        with_device(&home, script).await
+    };
+    let grown = grown.await;
+
+    // The file must never be shorter than its file system.
+    if grown.is_err() && statvfs(&home)?.f_blocks == blocks {
+        file.set_len(old_bytes)?;
+        with_device(&home, r#"losetup --set-capacity "$device""#).await?;
+    }
+    grown
+}
+
 /// Moves a network's files into a new reservation, or back to the machine's disk. No replica may
 /// run meanwhile. After an error or a power failure, the files are complete in one of the places.
 pub(crate) async fn reserve(network: &str, bytes: Option<u64>) -> Result<()> {
     mount(network).await?;
     create_directory(network)?;
     let home = directory(network);
-    ensure!(
-        reservation(network).exists() || !is_mounted(&home),
-        "{} is a file system already, which caps the replicas: omit --reserve-disk",
-        home.display()
-    );
 
     let transfer = Transfer::new(network);
     let moved = async {
@@ -136,7 +184,7 @@ impl Transfer {
             create_file_system(&self.reservation, bytes).await?;
             mount_file(&self.reservation, &self.copy)
                 .await
-                .context("this machine cannot mount a file: omit --reserve-disk")?;
+                .context(CANNOT_MOUNT)?;
         }
 
         let mut cp = Command::new("cp");
@@ -170,14 +218,17 @@ impl Transfer {
     }
 }
 
-async fn create_file_system(path: &Path, bytes: u64) -> Result<()> {
-    let room = free_bytes(directory("")).saturating_sub(DISK_RESERVE_BYTES);
+fn require_room(bytes: u64) -> Result<()> {
+    let room = room();
     ensure!(
         bytes <= room,
         "this machine can reserve {} MiB of disk now: offer less, or free some",
         room >> 20
     );
+    Ok(())
+}
 
+async fn create_file_system(path: &Path, bytes: u64) -> Result<()> {
     let mut options = File::options();
     let options = options.write(true).create_new(true);
     options.mode(durable::PRIVATE).open(path)?.set_len(bytes)?;
@@ -208,9 +259,14 @@ async fn mount_file(file: &Path, directory: &Path) -> Result<()> {
     run(mount.arg(file).arg(directory)).await?;
 
     // Without direct I/O, all data is cached twice, and large writes take four times as long.
-    let script = r#"losetup --direct-io=on "$(findmnt --noheadings --output SOURCE "$0")""#;
-    let _not_supported = run(Command::new("sh").args(["-c", script]).arg(directory)).await;
+    let _not_supported = with_device(directory, r#"losetup --direct-io=on "$device""#).await;
     Ok(())
+}
+
+/// Runs a line of shell in which `$device` is the loop device that is mounted at a directory.
+async fn with_device(directory: &Path, line: &str) -> Result<()> {
+    let script = format!(r#"device=$(findmnt --noheadings --output SOURCE "$0") && {line}"#);
+    run(Command::new("sh").args(["-c", &script]).arg(directory)).await
 }
 
 /// Leaves nothing mounted there, so that deleting the directory is safe.

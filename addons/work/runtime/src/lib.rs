@@ -172,11 +172,11 @@ impl From<&api::Wire> for Link {
 /// A port at the pod's addresses, and the port of the pod that it forwards to.
 pub type Redirect = (Port, u16);
 
-/// The connections from the mesh that a pod still accepts under its network policies.
+/// The connections from the mesh that a pod still accepts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Isolation {
     /// These ports are open to all clients.
-    pub ports: Vec<Port>,
+    pub ports: Vec<work_model::PortRange>,
     /// All ports are open to these addresses.
     pub clients: Vec<std::net::IpAddr>,
 }
@@ -201,8 +201,16 @@ pub enum Request {
     /// Limits all pods together, until the next boot.
     Limit(Offer),
     /// Moves the volumes into a file system of this many bytes, which caps all that pods write.
-    /// `None` moves them back. A change fails while the network has a pod.
+    /// `None` moves them back. While the network has a pod, the file system can only grow.
     Reserve(Option<u64>),
+    /// Like [`Self::Reserve`], but a machine that cannot do it is no error. Returns a
+    /// `Result<u64, String>` with the size, or with the obstacle.
+    TryReserve {
+        /// The wanted size.
+        bytes: u64,
+        /// Whether the size shrinks to half of the free space if that is less.
+        may_shrink: bool,
+    },
     /// Checks that this machine can run these containers. The error names the reason, such as a
     /// missing program.
     Check(Vec<Container>),

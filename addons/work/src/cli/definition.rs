@@ -11,12 +11,13 @@ use work_model::{Container, Labels, Template, Volume, Workload};
 
 use super::quantity;
 use crate::limits::{ETCD_MEMBERS_DEFAULT, GRACE_DEFAULT_S};
+use crate::replacement;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Definition {
     /// TOML file with settings, which the options override
     file: Option<PathBuf>,
-    /// Number of copies [default: 1]
+    /// Number of copies [default: as many as the workload has now, or 1]
     #[arg(long, value_name = "NUMBER")]
     replicas: Option<u32>,
     /// Container image, for machines with podman
@@ -83,9 +84,9 @@ struct File {
 }
 
 impl Definition {
-    pub(super) fn into_workload(self, topic: Option<String>) -> Result<Workload> {
+    pub(super) fn read(self, topic: Option<String>) -> Result<replacement::Definition> {
         let Some(path) = &self.file else {
-            return self.merge(File::default(), topic);
+            return self.complete(File::default(), topic);
         };
         let text = std::fs::read_to_string(path).with_context(|| {
             format!(
@@ -95,7 +96,14 @@ impl Definition {
         })?;
         let file =
             toml::from_str(&text).with_context(|| format!("cannot use {}", path.display()))?;
-        self.merge(file, topic)
+        self.complete(file, topic)
+    }
+
+    fn complete(self, file: File, topic: Option<String>) -> Result<replacement::Definition> {
+        Ok(replacement::Definition {
+            states_replicas: self.replicas.or(file.replicas).is_some(),
+            workload: self.merge(file, topic)?.into(),
+        })
     }
 
     fn merge(self, file: File, topic: Option<String>) -> Result<Workload> {

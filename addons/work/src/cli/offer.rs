@@ -22,13 +22,13 @@ pub(super) struct Arguments {
     #[arg(long, value_parser = quantity::millicpus)]
     cpus: Option<u32>,
     /// Disk space for all replicas together: volumes, temporary files and pulled images [default:
-    /// as in the last offer, or 10G]
+    /// as in the last offer, or 10G, or half of the free space if that is less]
     #[arg(long, value_name = "SIZE", value_parser = quantity::bytes)]
     disk: Option<u64>,
-    /// Take that space at once, as a file system that replicas cannot exceed. Later offers keep it
+    /// Fail if that space cannot be reserved. By default, it is reserved wherever the system allows
     #[arg(long)]
     reserve_disk: bool,
-    /// Undo --reserve-disk
+    /// Reserve no space, and only measure its use, also under later offers
     #[arg(long, conflicts_with = "reserve_disk")]
     no_reserve_disk: bool,
     /// A label that workloads can require
@@ -49,7 +49,7 @@ pub(super) struct Arguments {
     /// Let replicas use the network of this machine. Needs root
     #[arg(long)]
     host_network: bool,
-    /// Open a port of a service to this machine's LAN. Needs root
+    /// Open a port of a service to the LAN in which this machine is now. Needs root
     #[arg(long, value_name = "SERVICE:PORT[/udp]", value_parser = lan_port)]
     lan_port: Vec<Share>,
     /// Withdraw the given --folder, --device, --host-network or --lan-port, and stop its users

@@ -1,6 +1,6 @@
 //! The names, ports and networks of services.
 
-use work_model::{Content, Kind, Port, ServiceOptions};
+use work_model::{Content, Kind, NO_INTERNET, Port, ServiceOptions};
 
 use crate::{assert_note, container, names, object, one, problems, project, workload};
 
@@ -8,7 +8,7 @@ use crate::{assert_note, container, names, object, one, problems, project, workl
 fn each_name_is_a_service_and_the_first_has_the_ports() {
     let project = project(&one(
         "container_name: b, networks: {default: {aliases: [c]}},
-        ports: ['8080:80', 90, '[::1]:70-71:60-61/udp', {target: 50, published: '${UNSET:-51}', mode: host}]",
+        ports: ['8080:80', 90, '[::]:70-71:60-61/udp', {target: 50, published: '${UNSET:-51}', mode: host}]",
     ));
     let ports = |name| {
         let Content::Service { ports, options, .. } = object(&project, Kind::Service, name) else {
@@ -32,15 +32,61 @@ fn each_name_is_a_service_and_the_first_has_the_ports() {
     );
     assert!(ports("b").is_empty() && ports("c").is_empty());
     assert!(
-        project
-            .notes
-            .iter()
-            .any(|note| note.contains("address before a port"))
-    );
-    assert!(
         problems("services: {a_b: {image: box}, a-b: {image: box}}")
             .contains("also has the name a-b")
     );
+}
+
+#[test]
+fn a_service_whose_networks_are_all_internal_has_no_internet() {
+    let is_closed = |keys, networks| {
+        let project = project(&format!("{}\nnetworks: {{{networks}}}", one(keys)));
+        workload(&project, "a")
+            .template
+            .annotations
+            .contains_key(NO_INTERNET)
+    };
+    let (two, default) = (
+        "back: {internal: true}, front: ",
+        "default: {internal: true}",
+    );
+
+    assert!(is_closed("networks: [back]", two) && is_closed("", default));
+    assert!(!is_closed("networks: [back, front]", two) && !is_closed("", two));
+    assert!(!is_closed("network_mode: host", default));
+}
+
+#[test]
+fn only_a_port_without_an_address_is_published() {
+    let published = |keys: &str| {
+        let project = project(&one(keys));
+        let Content::Service { ports, options, .. } = object(&project, Kind::Service, "a") else {
+            unreachable!()
+        };
+        let listed = ports.iter().map(|(port, _)| port.number.to_string());
+        Vec::from_iter(listed.chain(options.ranges.iter().map(ToString::to_string)))
+    };
+
+    for closed in [
+        "expose: [80, 81-82/udp]",
+        "ports: ['127.0.0.1:80:80', '127.8.9.1:81:80/udp', '127.0.0.1::82']",
+        "ports: ['[::1]:80:80', '::1:81:81', '[::ffff:127.0.0.1]:82:82', 'localhost:83:83']",
+        "ports: ['127.0.0.1:80-81:80-81', '127.0.0.1:1000-9000:1000-9000/udp']",
+        "ports: ['172.17.0.1:80:80', '192.168.1.5:30080:80']",
+        "ports: [{target: 80, host_ip: 127.0.0.1}, {target: 81, published: 81, host_ip: '::1'}]",
+    ] {
+        assert_eq!(published(closed), [""; 0], "{closed}");
+    }
+    for open in [
+        "80",
+        "'0.0.0.0:80:81'",
+        "'[::0]:80:81/udp'",
+        "'127.0.0.1:80:80', '80:80'",
+        "{target: 80, host_ip: '::'}",
+    ] {
+        assert_eq!(published(&format!("ports: [{open}]")), ["80"], "{open}");
+    }
+    assert_eq!(published("ports: [80, 1000-9000]"), ["80", "1000-9000"]);
 }
 
 #[test]

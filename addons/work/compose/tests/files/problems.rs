@@ -93,7 +93,7 @@ fn names_each_key_without_effect_in_a_note() {
         ("logging: {driver: syslog}", "a.logging.driver"),
         ("container_name: a.b", "cannot find the name a.b"),
         ("tmpfs: ['/run:size=1m']", "Options of `tmpfs`"),
-        ("ports: [1-65535]", "the ranges are not listed"),
+        ("ports: ['127.0.0.1:81:80']", "keeps port 80 closed"),
         (
             "volumes: ['/var/run/docker.sock:/socket']",
             "Docker's socket",
@@ -107,11 +107,7 @@ fn names_each_key_without_effect_in_a_note() {
     }
 
     let project = project(&(one("") + "\nnetworks: {x: {internal: true}, y: {external: true}}"));
-    for note in [
-        "networks.x.internal",
-        "networks.y.external",
-        "do not separate",
-    ] {
+    for note in ["networks.y.external", "do not separate"] {
         assert_note(&project, note);
     }
 }

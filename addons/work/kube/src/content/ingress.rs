@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use work_model::{Backend, BackendPort, Content, Site, Sites};
+use work_model::{Backend, BackendPort, Content, IDENTITY_HEADERS, Site, Sites};
 
 use super::port;
 use crate::json::Json;
@@ -32,14 +32,23 @@ struct Route<'a> {
 /// The sites have no names yet, because those depend on the network: see [`name_sites`].
 pub(super) fn convert(id: &Id, object: &Value, report: &mut Report) -> Content {
     let spec = &object["spec"];
-    check_annotations(object.at("metadata.annotations"), report);
+    let annotations = object.at("metadata.annotations");
+    check_annotations(annotations, report);
+    let names_callers = annotations.get(IDENTITY_HEADERS).is_some();
     warn_of_unused_fields(spec, report);
 
     let mut sites = Sites::new();
     for (host, routes) in routes(id, spec, report) {
         if let Some(backend) = report.take(only_backend(host, &routes)) {
             let name = String::new();
-            sites.insert(host.into(), Site { name, backend });
+            sites.insert(
+                host.into(),
+                Site {
+                    name,
+                    backend,
+                    names_callers,
+                },
+            );
         }
         if !routes.is_empty() && !routes.iter().any(Route::takes_all) {
             let host = describe(host);
@@ -75,7 +84,7 @@ pub(crate) fn name_sites(id: &Id, content: &mut Content, domain: &str, report: &
 
 fn check_annotations(annotations: &Value, report: &mut Report) {
     for (key, _) in annotations.fields() {
-        if TOOLS.iter().any(|prefix| key.starts_with(prefix)) {
+        if key == IDENTITY_HEADERS || TOOLS.iter().any(|prefix| key.starts_with(prefix)) {
             continue;
         }
         let name = key.rsplit('/').next().unwrap_or_default().to_lowercase();

@@ -44,6 +44,7 @@ pub(super) fn convert(spec: &Value, report: &mut Report) -> Content {
         has_affinity: spec["sessionAffinity"] == "ClientIP",
         external_name,
         ports: details,
+        ranges: vec![],
     };
     Content::Service {
         selector,

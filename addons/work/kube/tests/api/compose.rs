@@ -93,7 +93,8 @@ async fn a_service_keeps_all_ports_while_it_has_an_address() {
         let service = |app: &str| {
             let ports =
                 [8080, 30080].map(|number| json!([{"number": number, "is_udp": false}, 80]));
-            let options = json!({"has_all_ports": true, "ports": [{}, {"node_port": 30080}]});
+            let ranges = json!([{"numbers": {"start": 1000, "end": 9000}, "is_udp": true}]);
+            let options = json!({"has_all_ports": true, "ports": [{}, {"node_port": 30080}], "ranges": ranges});
             json!({"service": {"selector": {"app": app}, "ports": ports, "options": options}})
         };
         let edit = async |spec| {

@@ -44,6 +44,31 @@ async fn refusal(cluster: &Memory, object: Value) -> String {
 }
 
 #[tokio::test]
+async fn only_an_annotation_switches_identity_headers_on() {
+    with_cluster(async |cluster| {
+        for (name, annotations) in [
+            ("off", json!({})),
+            ("on", json!({"hopmesh/identity-headers": "true"})),
+        ] {
+            let metadata = json!({"name": name, "annotations": annotations});
+            let spec = json!({"rules": [rule("", &[("/", "web")])]});
+            cluster
+                .ok(
+                    "POST",
+                    INGRESSES,
+                    json!({"metadata": metadata, "spec": spec}),
+                )
+                .await;
+            let Content::Ingress(sites) = cluster.manifest(Kind::Ingress, name).content else {
+                unreachable!()
+            };
+            assert_eq!(sites[""].names_callers, name == "on");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn each_host_gets_a_name_on_the_mesh() {
     with_cluster(async |cluster| {
         let namespace = json!({"metadata": {"name": "lab"}});

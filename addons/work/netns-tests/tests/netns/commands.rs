@@ -61,7 +61,7 @@ fn workloads_outlive_their_submitter_and_their_machines() {
     let host = server(&ready(desk, "web", 3)[0]);
     the_policy_limits_deployment_and_traffic(&admin, desk, host);
     stop_and_withdrawal_leave_nothing(desk, host);
-    a_reservation_outlasts_a_withdrawal(host);
+    the_disk_is_reserved_unless_the_owner_declines(host);
 }
 
 fn mistakes_are_explained(machine: &Booted) {
@@ -323,18 +323,31 @@ fn stop_and_withdrawal_leave_nothing(desk: &Booted, host: &Booted) {
     prints(desk, &format!("{CURL} web.home.internal:8080"), "000");
 }
 
-fn a_reservation_outlasts_a_withdrawal(host: &Booted) {
+fn the_disk_is_reserved_unless_the_owner_declines(host: &Booted) {
     let offer =
         |options: &str| format!("hopmesh work offer --memory 1G --cpus 1 {options} || true");
     let reserved = "64 MiB of disk (reserved)";
+    prints(
+        host,
+        &offer("--disk 64M"),
+        "not reserved: this machine cannot mount",
+    );
+    prints(
+        host,
+        &offer("--reserve-disk"),
+        "error: this machine cannot mount",
+    );
     host.shell(LOOP_DEVICES);
-    prints(host, &offer("--disk 64M --reserve-disk"), reserved);
+    prints(host, &offer(""), reserved);
     host.shell("hopmesh work offer --withdraw");
     prints(host, &offer(""), reserved);
     host.shell("mountpoint /var/lib/private/hopmesh-work-runner/home");
 
-    prints(host, &offer("--no-reserve-disk"), "64 MiB of disk, ");
-    host.shell("! mountpoint /var/lib/private/hopmesh-work-runner/home");
+    for options in ["--no-reserve-disk", ""] {
+        prints(host, &offer(options), "64 MiB of disk, ");
+        host.shell("! mountpoint /var/lib/private/hopmesh-work-runner/home");
+    }
+    prints(host, &offer("--reserve-disk"), reserved);
 }
 
 fn name(machine: &Booted) -> String {

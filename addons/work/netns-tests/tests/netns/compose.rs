@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use netns_tests::{Booted, Lab, wait_for};
+use netns_tests::{Booted, Internet, Lab, Machine, NatKind, Plan, wait_for};
 use work_netns_tests::{Work, prints};
 
 /// Time for one step on a busy machine.
@@ -26,6 +26,7 @@ services:
     command: httpd -f -p 7001 -h /data
     restart: always
     deploy: {placement: {constraints: [node.hostname==b]}}
+    ports: [7001]
     volumes: [data:/data]
     healthcheck: {test: wget -qO- 127.0.0.1:7001, interval: 1s}
 ";
@@ -83,6 +84,27 @@ echo '{version: 0.1, storage: {inmemory: {}}, http: {addr: "localhost:5000"}}' >
 systemd-run --quiet docker-registry serve /root/registry.yml
 printf '[[registry]]\nlocation = "localhost:5000"\ninsecure = true\n' >/etc/containers/registries.conf
 until curl --silent localhost:5000; do sleep 0.1; done"#;
+/// `db` serves on four ports, of which it publishes two. The others are its clients.
+const PORTS: &str = r#"
+x-box: &box {image: localhost/box, pull_policy: never, restart: always, init: true}
+x-on-a: &on-a {placement: {constraints: [node.hostname==a]}}
+x-on-b: &on-b {placement: {constraints: [node.hostname==b]}}
+services:
+  db:
+    <<: *box
+    command: sh -c 'for p in 80 5432 6379 20500; do httpd -p $$p -h /data; done; sleep 9999'
+    ports: ["8080:80", "127.0.0.1:5432:5432", "20000-21000:20000-21000", "6379:6379/udp"]
+    expose: [6379]
+    deploy: *on-b
+  near: {<<: *box, command: sleep 9999, deploy: *on-b}
+  far: {<<: *box, command: sleep 9999, deploy: *on-a}
+"#;
+const INTERNAL: &str = "
+x-box: &box {image: localhost/box, restart: always, init: true, command: httpd -f -h /data}
+networks: {back: {internal: true}}
+services: {db: {<<: *box, networks: [back]}, web: {<<: *box, networks: [back, default]}}
+";
+const ROOM: &str = "--memory 2G --cpus 2";
 const IN_PROXY: &str = "hopmesh work exec proxy--my-shop --";
 const FROM_STORE: &str = "curl --silent --max-time 5 my-store--my-shop.home.internal:7001";
 
@@ -90,13 +112,8 @@ const FROM_STORE: &str = "curl --silent --max-time 5 my-store--my-shop.home.inte
 fn a_compose_file_starts_updates_and_ends_its_services() {
     let lab = Lab::new();
     let networks = ["a", "b"].map(|name| lab.machine(name));
-    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
-    let booted = networks.each_ref().map(boot);
-    Work::join(&booted, None);
-    Work::each(&booted, |machine| {
-        Work::offer(machine, "--memory 2G --cpus 2");
-        machine.shell(IMAGE);
-    });
+    let booted = start(&networks);
+    Work::each(&booted, |machine| Work::offer(machine, ROOM));
     let [a, b] = &booted;
 
     // `migrate` and `web` do not restart, so they succeed only if their dependencies hold.
@@ -151,13 +168,8 @@ fn a_compose_file_starts_updates_and_ends_its_services() {
 fn the_volumes_of_an_image_last_until_a_command_deletes_them() {
     let lab = Lab::new();
     let networks = ["a", "b"].map(|name| lab.machine(name));
-    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
-    let booted = networks.each_ref().map(boot);
-    Work::join(&booted, None);
-    Work::each(&booted, |machine| {
-        machine.shell(IMAGE);
-        machine.shell(IMAGE_WITH_VOLUME);
-    });
+    let booted = start(&networks);
+    Work::each(&booted, |machine| drop(machine.shell(IMAGE_WITH_VOLUME)));
     let [a, b] = &booted;
     let run = |word| format!("hopmesh work run solo --image localhost/store --env WORD={word}");
     let assert_starts = |workload: &str, words: &str| {
@@ -165,7 +177,7 @@ fn the_volumes_of_an_image_last_until_a_command_deletes_them() {
         await_output(a, &read, &format!("seeded {words}\n"));
     };
 
-    Work::offer(a, "--memory 2G --cpus 2");
+    Work::offer(a, ROOM);
     up(a, &UNLISTED.replace("VERSION", "one"));
     a.shell(&run("one"));
     for workload in ["store--my-shop", "each--my-shop", "solo"] {
@@ -207,6 +219,80 @@ fn the_volumes_of_an_image_last_until_a_command_deletes_them() {
         &UNLISTED.replace("localhost/store", "localhost/box, command: sleep 9999"),
     );
     prints(a, "hopmesh work list | grep ^0.store", "ready");
+}
+
+#[test]
+fn only_published_ports_are_open_outside_a_project() {
+    let lab = Lab::new();
+    let networks = ["a", "b"].map(|name| lab.machine(name));
+    let booted = start(&networks);
+    Work::each(&booted, |machine| Work::offer(machine, ROOM));
+    let [a, b] = &booted;
+    let await_ports = |machine, client: &str, expected| {
+        let probe = "for p in 8080 20500 5432 6379; do
+            timeout 3 busybox wget -qO /dev/null db--my-shop.home.internal:$p && echo $p
+        done | xargs";
+        await_output(machine, &format!("{client} sh -c '{probe}'"), expected);
+    };
+    let (published, all) = ("8080 20500\n", "8080 20500 5432 6379\n");
+
+    assert!(up(a, PORTS).contains("db--my-shop.home.internal:20000-21000"));
+    a.shell("hopmesh work run other --image localhost/box --require node=b -- sleep 9999");
+    await_ports(a, "hopmesh work exec near--my-shop --", all);
+    await_ports(a, "hopmesh work exec far--my-shop --", all);
+    await_ports(b, "", all);
+    await_ports(a, "", published);
+    await_ports(a, "hopmesh work exec other --", published);
+
+    // A later job gets in too, and a changed file opens its port.
+    let job = "  job: {<<: *box, restart: no, command: wget -O- db:6379, deploy: *on-a}";
+    up(a, &[&PORTS.replace("127.0.0.1:", ""), job].concat());
+    prints(a, "hopmesh work logs job--my-shop", "seeded");
+    await_ports(a, "", "8080 20500 5432\n");
+
+    // A service in the network of its machine connects from that machine's address.
+    Work::offer(a, "--host-network");
+    let host = "  host: {<<: *box, command: sleep 9999, network_mode: host, deploy: *on-a}";
+    up(a, &[PORTS, host].concat());
+    await_ports(a, "", all);
+    a.shell("hopmesh work stop host--my-shop");
+    await_ports(a, "", published);
+}
+
+#[test]
+fn a_service_in_an_internal_network_reaches_its_project_but_not_the_internet() {
+    let internet = Internet::new();
+    let [network, site] = ["a", "site"].map(|name| internet.public(name));
+    let home = internet.home(Plan::new(NatKind::PortRestricted));
+    let networks = [network, home.machine("b")];
+    let [a, b] = &start(&networks);
+    Work::offer(b, ROOM);
+    let _server = site.start(&[
+        "/usr/bin/python3",
+        "-m",
+        "http.server",
+        "-d",
+        "/usr/share/doc",
+    ]);
+    let page = format!("{}:8000", site.underlay4().expect("it has IPv4"));
+    let fetch = |service, address| {
+        let exec = format!("hopmesh work exec {service}--my-shop --");
+        format!("{exec} timeout 5 wget -qO /dev/null {address} && echo open || echo closed")
+    };
+
+    up(a, INTERNAL);
+    await_output(a, &fetch("web", page.as_str()), "open\n");
+    await_output(a, &fetch("db", "web"), "open\n");
+    assert_eq!(a.shell(&fetch("db", &page)), "closed\n");
+}
+
+/// Boots machines that have the image `localhost/box`, and offer nothing yet.
+fn start(networks: &[Machine; 2]) -> [Booted; 2] {
+    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
+    let booted = networks.each_ref().map(boot);
+    Work::join(&booted, None);
+    Work::each(&booted, |machine| drop(machine.shell(IMAGE)));
+    booted
 }
 
 /// Returns the address and port of `web`.

@@ -43,9 +43,9 @@ mod long {
         let shares = "--folder /wherever/st-sync --folder /path/to --host-network";
         Work::offer(b, &format!("{ROOM} {shares}"));
 
-        // The clients of these two also use the folders of the machine.
+        // Two clients also use the folders of the machine. Radicale is bound to 127.0.0.1.
         let user = |name| match name {
-            "syncthing" | "qbittorrent" => b,
+            "syncthing" | "qbittorrent" | "radicale" => b,
             _ => a,
         };
         APPLICATIONS.iter().for_each(|name| compose(a, name, "up"));

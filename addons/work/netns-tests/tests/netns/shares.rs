@@ -1,7 +1,7 @@
 //! The folders, devices, networks and ports that a machine's owner offers to Compose services.
 #![cfg(test)]
 
-use netns_tests::{Booted, Lab, Machine};
+use netns_tests::{Booted, DEADLINE, Lab, Machine, wait_until};
 use work_netns_tests::{Work, prints};
 
 /// `/var/lib/private` is the only real disk of the machine.
@@ -146,6 +146,16 @@ fn the_lan_reaches_only_an_offered_port(a: &Booted, television: &Machine) {
         address,
     ];
     assert_eq!(television.run(&outsider).stdout, "");
+
+    // The port stays closed in another LAN with the same prefix, until root offers it there.
+    a.shell("ip route add 198.51.100.0/24 via 192.168.77.2");
+    prints(a, "hopmesh status", "is not in the LAN");
+    assert_eq!(watch(), "");
+    Work::offer(a, "--remove --lan-port media--tv:80");
+    Work::offer(a, "--lan-port media--tv:80");
+    wait_until("the port is open again", DEADLINE, || {
+        (watch() == "film\n").then_some(())
+    });
 
     Work::offer(a, "--remove --lan-port media--tv:80");
     prints(

@@ -107,6 +107,27 @@ fn a_repeated_definition_drops_no_volume_and_no_other_workload() {
     }
 }
 
+#[test]
+fn a_repeated_definition_keeps_the_number_of_replicas_unless_it_states_one() {
+    let [a, _] = pair(&RULES);
+    let _agent = agent(&a);
+    let file = a.folder().join("web.toml");
+    fs::write(&file, "replicas = 4").expect("the folder is ours");
+
+    for (line, replicas) in [
+        ("run web -- /bin/true", 1),
+        ("scale web 3", 3),
+        ("run web -- /bin/false", 3),
+        (&format!("run web {} -- /bin/true", file.display()), 4),
+        ("on jobs --name web -- /bin/true", 4),
+        ("run web --replicas 1 -- /bin/true", 1),
+    ] {
+        a.json(&words(&format!("work {line}")));
+        let web = get(&a, "apis/apps/v1/namespaces/default/deployments/web");
+        assert_eq!(web["spec"]["replicas"], replicas, "{line}");
+    }
+}
+
 /// Writes `APPLICATION/docker/compose.yaml`. All machines see it.
 fn write_project(machine: &Machine, application: &str, image: &str) -> PathBuf {
     let folder = machine.folder().join(application).join("docker");

@@ -1,4 +1,4 @@
-//! The file system of `work offer --reserve-disk`.
+//! The file system that `work offer` reserves.
 
 use netns_tests::{Booted, wait_until};
 use serde_json::json;
@@ -23,10 +23,10 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
         start(ada, "web-0", container(None, IDLE), None).unwrap();
         let write = "cd /srv/data; echo kept >note; yes | head -c 9999999 >table; ln -s /etc link";
         assert_eq!(finish(exec(ada, write, false)).1, 0);
-        assert_refused(ada, 64, "--withdraw");
-        act(ada, "web-0", json!("kill")).unwrap();
         assert_refused(ada, 64, "cannot mount a file");
         ada.shell(LOOP_DEVICES);
+        assert_refused(ada, 64, "--withdraw");
+        act(ada, "web-0", json!("kill")).unwrap();
         assert_refused(ada, 1 << 30, "can reserve");
 
         reserve(ada, Some(64)).unwrap();
@@ -39,6 +39,7 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
         writes_are_capped(ada, None, "srv/data cache tmp var/tmp");
         writes_are_capped(ada, Some("localhost/own"), "srv/data cache tmp own .");
         assert_refused(ada, 8, "do not fit");
+        it_grows_under_a_replica_or_stays_as_it_is(ada);
         reserve(ada, Some(128)).unwrap();
 
         volumes_never_look_empty(ada);
@@ -46,6 +47,27 @@ fn a_reserved_disk_caps_all_writes_and_loses_no_volume() {
         let files = ada.shell("ls /var/lib/private/hopmesh-work-runner");
         assert_eq!(files, "home\n");
         assert_data_is_kept(ada);
+    });
+}
+
+#[test]
+fn the_default_size_takes_at_most_half_of_a_small_disk() {
+    with_machine(|ada| {
+        ada.shell(LOOP_DEVICES);
+        // 1 GiB always stays free.
+        ada.shell("mount --mkdir -t tmpfs -o size=1152M disk /var/lib/private/hopmesh-work-runner");
+        let try_reserve = |may_shrink| {
+            let request = json!({"bytes": 10_u64 << 30, "may_shrink": may_shrink});
+            call(ada, json!({"try_reserve": request})).unwrap().0
+        };
+
+        assert!(
+            try_reserve(false)["Err"]
+                .to_string()
+                .contains("can reserve 128 MiB")
+        );
+        assert_eq!(try_reserve(true), json!({"Ok": 64 << 20}));
+        assert_eq!(try_reserve(true), json!({"Ok": 64 << 20}));
     });
 }
 
@@ -59,6 +81,25 @@ fn empty_files_stop_a_replica_before_the_inodes_run_out(ada: &Booted) {
     await_problem(ada, "MiB of disk");
     act(ada, "web-0", json!("kill")).unwrap();
     limit(ada, 1 << 30);
+}
+
+/// A machine in a container may lack the capability to resize a mounted file system.
+fn it_grows_under_a_replica_or_stays_as_it_is(ada: &Booted) {
+    start(ada, "web-0", container(None, IDLE), None).unwrap();
+    let mib = if ada.shell("setpriv --dump").contains("sys_resource") {
+        reserve(ada, Some(96)).unwrap();
+        let size = "df --block-size=1M --output=size /var/lib/private/hopmesh-work-runner/home";
+        ada.shell(&format!("[ $({size} | tail -1) -gt 64 ]"));
+        96
+    } else {
+        assert_refused(ada, 96, "--withdraw");
+        64
+    };
+
+    let length = ada.shell(&format!("stat --format %s {RESERVATION}"));
+    assert_eq!(length.trim(), (mib << 20).to_string());
+    assert_eq!(finish(exec(ada, DATA, false)).0, "kept\n9999999\n/etc\n");
+    act(ada, "web-0", json!("kill")).unwrap();
 }
 
 /// The runner is stopped meanwhile, so only the kernel can refuse a write.
