@@ -49,6 +49,9 @@ fn containers_use_the_names_and_services_of_their_host() {
         }
         let behind_https = ["curl", "-s", "--max-time", "1", "http://nas:8081"];
         assert_eq!(home.laptop.run(&behind_https).stdout, "");
+        let past_the_proxy = "setpriv --reuid 4002 curl -s --max-time 3 \
+            $(docker inspect --format '{{.NetworkSettings.IPAddress}}' plain); echo code $?";
+        await_output(&home.nas, past_the_proxy, "code 7");
         for container in ["plain", "composed"] {
             await_page(&home.nas, container, "laptop.home.internal:9000", "hello");
             await_page(&home.nas, container, "laptop:9000", "hello");

@@ -3,6 +3,7 @@
 
 use ipnet::IpNet;
 
+use super::resolver::DNS_PORTS;
 use crate::subprocess;
 use crate::underlay::Bridge;
 
@@ -91,6 +92,12 @@ pub(super) fn regular_chain(name: &str, rules: impl IntoIterator<Item = String>)
         .map(|rule| format!("\t\t{rule}\n"))
         .collect();
     format!("\tchain {name} {{\n{rules}\t}}\n")
+}
+
+/// The match for DNS queries.
+pub(super) fn is_dns() -> String {
+    let ports = DNS_PORTS.map(|port| port.to_string()).join(", ");
+    format!("meta l4proto {{ tcp, udp }} th dport {{ {ports} }}")
 }
 
 /// The set of the interfaces that lead only to containers. `None` if there are none, because a set

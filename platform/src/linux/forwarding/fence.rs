@@ -12,7 +12,7 @@ use ipnet::IpNet;
 
 use super::ruleset::family;
 use super::switch::Switch;
-use super::{rules_error, servers};
+use super::{rules_error, servers, translation};
 use crate::host::{Fence, Journal, JournalFile};
 use crate::linux::nftables::{self, by_destination, chain};
 use crate::mark::MARK;
@@ -23,8 +23,9 @@ const JOURNAL: JournalFile = JournalFile {
     remedy: "start the node, which writes it again",
 };
 
-/// The ports of DNS, and of DNS over TLS.
-pub(super) const IS_DNS: &str = "meta l4proto { tcp, udp } th dport { 53, 853 }";
+/// On other links than Ethernet, such as PPP, even a default route has no gateway. Each destination
+/// is then its own next hop, like a neighbour.
+const HAS_NEIGHBOURS: &str = "meta oiftype ether";
 
 /// Records the fence that [`close`] sets.
 pub(in crate::linux) fn save(fence: &Fence, journal: &dyn Journal) -> Result<()> {
@@ -41,7 +42,12 @@ pub(super) async fn close(journal: &dyn Journal, shared: &[Switch]) -> Result<bo
         return Ok(false);
     };
     let mut rules = chains(&fence, &[&fence.ranges[..], &fence.subnets].concat());
-    rules.extend(servers::close_ports(&fence.closed_ports, &[]));
+    let translations = translation::find(&fence.closed_ports).await;
+    rules.extend(servers::close_ports(
+        &fence.closed_ports,
+        &translations,
+        &[],
+    ));
     rules.extend(forward_only_containers(shared));
     let table = nftables::table(&table_name(&fence.network), &rules);
     nftables::apply(&table).await.map_err(rules_error)?;
@@ -78,24 +84,24 @@ pub(super) fn chains(fence: &Fence, prefixes: &[IpNet]) -> Vec<String> {
     ];
     let mut chains = vec![];
     for (ip, kind) in [("ip", "ipv4_addr"), ("ip6", "ipv6_addr")] {
-        // nft cannot compare two fields, so a set holds the next hop. On other links than Ethernet,
-        // even a default route has no gateway.
+        // nft cannot compare two fields, so a set holds the next hop.
         chains.push(format!(
             "\tset {ip}_hops {{ type {kind}; size 65535; flags dynamic,timeout; timeout 1s; }}\n"
         ));
         rules.push(format!(
-            "meta oiftype ether update @{ip}_hops {{ rt {ip} nexthop }} {ip} daddr @{ip}_hops accept"
+            "{HAS_NEIGHBOURS} update @{ip}_hops {{ rt {ip} nexthop }} {ip} daddr @{ip}_hops accept"
         ));
     }
 
+    let is_dns = nftables::is_dns();
     let servers = Vec::from_iter(fence.name_servers.iter().copied().map(IpNet::from));
-    rules.extend(by_destination(&servers, &format!("{IS_DNS} accept")));
-    // The name servers of a later network are unknown, but one within a subnet may have them anywhere
-    // in that subnet.
+    rules.extend(by_destination(&servers, &format!("{is_dns} accept")));
+    // The machine may move to a network whose name servers the node has never seen. If the gateway
+    // lies in an approved subnet, they can be anywhere in that subnet.
     for subnet in &fence.subnets {
         let ip = family(subnet.addr());
         rules.push(format!(
-            "{ip} daddr {subnet} rt {ip} nexthop {subnet} {IS_DNS} accept"
+            "{HAS_NEIGHBOURS} {ip} daddr {subnet} rt {ip} nexthop {subnet} {is_dns} accept"
         ));
     }
 

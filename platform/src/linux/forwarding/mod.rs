@@ -31,13 +31,14 @@ mod router;
 mod ruleset;
 mod servers;
 mod switch;
+mod translation;
 mod undo;
 
 pub(super) use fence::{open as open_fence, save as save_fence};
 pub(super) use switch::{checks_sources, has_ipv6, is_strict};
 pub(super) use undo::{close_fence, restore};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use anyhow::{Error, Result, anyhow};
@@ -52,6 +53,7 @@ use crate::host::{
 use crate::underlay::Bridge;
 use refusal::{Feature, Refusal};
 use switch::Switch;
+use translation::Translation;
 use undo::Undo;
 
 /// The packets that the machine accepts and forwards.
@@ -89,6 +91,8 @@ pub(super) struct ForwardingPlan {
     pub(super) has_refused_routes: bool,
     /// The closed ports, and the exceptions from `unaccepted`.
     pub(super) fence: Fence,
+    /// The translations of the closed ports. [`Forwarding`] finds them itself.
+    pub(super) translations: BTreeSet<Translation>,
     /// The subnets that are fenced off.
     pub(super) unaccepted: Vec<IpNet>,
     /// Prefixes whose packets may leave only through the mesh interface.
@@ -159,9 +163,10 @@ impl Forwarding {
 
     /// Applies the last plan, or tries again where the machine has refused it.
     pub(super) async fn enforce(&mut self, state: &dyn Journal) {
-        let Some(wanted) = self.wanted.clone() else {
+        let Some(mut wanted) = self.wanted.clone() else {
             return;
         };
+        wanted.translations = translation::find(&wanted.fence.closed_ports).await;
         self.failure = self
             .change_where_accepted(&wanted, state)
             .await
@@ -277,6 +282,12 @@ impl Forwarding {
     /// Restores our nftables rules if another program has changed them. Returns whether this was
     /// necessary.
     pub(super) async fn hold_rules(&mut self, state: &dyn Journal) -> bool {
+        if let Some(plan) = &self.applied
+            && translation::find(&plan.fence.closed_ports).await != plan.translations
+        {
+            self.enforce(state).await;
+        }
+
         let Some(plan) = &self.applied else {
             return false;
         };

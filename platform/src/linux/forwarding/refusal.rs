@@ -69,7 +69,10 @@ pub(super) fn without(
             }
             Feature::Confinement => plan.confined.clear(),
             Feature::Fence => plan.unaccepted.clear(),
-            Feature::ClosedPorts => plan.fence.closed_ports.clear(),
+            Feature::ClosedPorts => {
+                plan.fence.closed_ports.clear();
+                plan.translations.clear();
+            }
             Feature::Redirects => {
                 plan.port_redirects.clear();
                 plan.service_redirects.clear();

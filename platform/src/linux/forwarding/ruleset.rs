@@ -40,7 +40,11 @@ pub(super) fn ruleset(plan: &ForwardingPlan, off: &[Switch], shared: &[Switch]) 
     chains.extend(host_dns::chains(plan));
     chains.extend(container_dns::chains(plan));
     chains.extend(servers::chains(plan));
-    chains.extend(servers::close_ports(&plan.fence.closed_ports, &plan.own));
+    chains.extend(servers::close_ports(
+        &plan.fence.closed_ports,
+        &plan.translations,
+        &plan.own,
+    ));
     chains.extend(fence::chains(&plan.fence, &plan.unaccepted));
     chains.extend(router::chains(plan, off, shared));
 
@@ -77,7 +81,7 @@ fn confine(plan: &ForwardingPlan) -> String {
         format!("meta mark {{ {MARK:#x}, {REPLY_MARK:#x} }} accept"),
     ];
     for verdict in [
-        &format!("{} accept", fence::IS_DNS),
+        &format!("{} accept", nftables::is_dns()),
         "udp dport 67 accept",
         "meta l4proto { icmp, ipv6-icmp } accept",
         "drop",
@@ -179,6 +183,7 @@ mod tests {
             has_refused_routes: false,
             served: offers.iter().map(offer).collect(),
             fence: Fence::default(),
+            translations: [].into(),
             unaccepted: vec![],
             confined: vec![],
             nearby: vec![],

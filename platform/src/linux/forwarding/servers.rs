@@ -1,12 +1,14 @@
 //! Rules that keep the port of a published server for its user, because Linux gives a free port to
 //! any user, and that close the ports of servers which believe our proxy about their callers.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::ruleset::family;
+use super::translation::Translation;
 use crate::host::ClosedPort;
 use crate::linux::nftables::chain;
 
@@ -29,7 +31,11 @@ pub(super) fn chains(plan: &ForwardingPlan) -> Vec<String> {
 
 /// The chains that close these ports, also for open connections. `own` are the mesh addresses.
 /// They precede destination NAT, with which container engines publish ports.
-pub(super) fn close_ports(ports: &[ClosedPort], own: &[IpAddr]) -> Vec<String> {
+pub(super) fn close_ports(
+    ports: &[ClosedPort],
+    translations: &BTreeSet<Translation>,
+    own: &[IpAddr],
+) -> Vec<String> {
     if ports.is_empty() {
         return vec![];
     }
@@ -50,6 +56,17 @@ pub(super) fn close_ports(ports: &[ClosedPort], own: &[IpAddr]) -> Vec<String> {
         local.push(format!(
             "{to_port} fib daddr type local {of_others} reject with tcp reset"
         ));
+
+        for Translation { server, .. } in translations.iter().filter(|it| it.port == closed.port) {
+            let (ip, port) = (server.ip(), server.port());
+            let direct = format!(
+                "{} daddr {ip} tcp dport {port} fib daddr type != local",
+                family(ip)
+            );
+            // The containers on the same bridge are usually parts of the application.
+            arriving.push(format!("{direct} fib daddr . iif oif missing drop"));
+            local.push(format!("{direct} {of_others} reject with tcp reset"));
+        }
     }
     vec![
         chain("closed", "filter hook prerouting priority mangle", arriving),

@@ -21,6 +21,7 @@ use rustix::io::Errno;
 use wire::packet::protocol::ICMPV6;
 
 use super::{Netlink, any_change, errno, failure, is_family_off};
+use crate::linux::resolver::DNS_PORTS;
 use crate::mark::{MARK, REPLY_MARK};
 
 /// Priority of the rule for the mesh, unless a rule of another VPN comes earlier.
@@ -32,8 +33,6 @@ const KILL_SWITCH: u32 = MESH + 1;
 const MAIN: u32 = 32_766;
 /// The number of the kernel's table of local addresses.
 const LOCAL_TABLE: u32 = 255;
-/// The ports of DNS, and of DNS over TLS.
-const DNS_PORTS: [u16; 2] = [53, 853];
 /// The ports of a DHCP client and its server.
 const DHCP_CLIENT: u16 = 68;
 const DHCP_SERVER: u16 = 67;

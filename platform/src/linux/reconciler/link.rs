@@ -1,5 +1,7 @@
 //! The mesh interface: its addresses and MTU, the routes into it, and forwarding.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, anyhow};
 use ipnet::IpNet;
 use problem::Problem;
@@ -131,6 +133,7 @@ impl Link {
             served: routing.served.clone(),
             has_refused_routes: false,
             fence: routing.fence.clone(),
+            translations: BTreeSet::new(),
             unaccepted: routing.unaccepted.clone(),
             confined: routing.confined.clone(),
             essential: routing.essential.clone(),

@@ -42,6 +42,9 @@ use journal::{JOURNAL, Undo};
 
 use crate::host::{Journal, ResolverPlan, Zone};
 
+/// The ports of DNS, and of DNS over TLS.
+pub(super) const DNS_PORTS: [u16; 2] = [53, 853];
+
 /// The folders in which a change of our settings shows, besides that of resolv.conf.
 /// systemd-resolved writes its files again when it starts, and whenever the servers or domains of a
 /// link change. Its folder may appear later.
