@@ -124,6 +124,8 @@ pub struct HostStatus {
     /// Whether the machine's resolver sends us all queries, because it cannot choose a server by
     /// zone.
     pub sends_all_queries: bool,
+    /// Whether the resolver keeps the other names: see [`ResolverPlan::yields_to_tls`].
+    pub has_yielded_to_tls: bool,
     /// Whether the resolver follows [`HostState::dns`].
     pub follows_resolver_plan: bool,
     /// How the machine resolves names of the mesh. `None` if its resolver is left alone.

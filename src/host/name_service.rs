@@ -10,7 +10,10 @@ use config::DnsHost;
 use ipnet::IpNet;
 use overlay::{HostAddresses, Node};
 use platform::dns::HAS_LOOPBACK_RANGE;
-use platform::host::{ContainerDns, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone};
+use platform::host::{
+    ContainerDns, HostStatus, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone,
+};
+use policy::dns::DomainName;
 use problem::Problem;
 use tokio::sync::mpsc;
 use wire::address::ipv6_prefix;
@@ -224,11 +227,14 @@ impl NameService {
     }
 
     /// The admins' entries, and their effect here.
-    pub(super) fn entries(&self) -> Vec<DnsEntryView> {
+    pub(super) fn entries(&self, host: &HostStatus) -> Vec<DnsEntryView> {
         let mut views = self.entries.views.clone();
-        if self.server.is_none() {
-            for view in &mut views {
+        for view in &mut views {
+            if self.server.is_none() {
                 view.obstacle = Some("this machine's DNS server is not running".to_owned());
+            } else if host.has_yielded_to_tls && view.name == DomainName::EVERYTHING {
+                let obstacle = "this machine uses DNS over TLS";
+                view.obstacle.get_or_insert_with(|| obstacle.to_owned());
             }
         }
         views
@@ -295,7 +301,7 @@ impl NameService {
             ]
             .concat(),
             is_everything: self.resolves_all_names || self.entries.is_everything,
-            yields_to_tls: !self.forwarding.uses_exit() && !self.entries.is_everything,
+            yields_to_tls: !self.forwarding.uses_exit(),
             search: server.search.clone(),
         })
     }

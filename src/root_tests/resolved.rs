@@ -69,7 +69,7 @@ fn assert_as_found(theirs: &Server) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_split_tunnel_leaves_other_names_to_dns_over_tls() {
+fn only_an_exit_takes_other_names_from_dns_over_tls() {
     alone(&["systemd-resolved"], |netlink| async move {
         let (_bus, _resolved, _theirs) = start().await;
         let tun = join_mesh(&netlink).await;
@@ -90,6 +90,7 @@ fn a_split_tunnel_leaves_other_names_to_dns_over_tls() {
             let domains = run("resolvectl", &format!("domain {INTERFACE}"));
             let has_root = domains.split_whitespace().any(|domain| domain == "~.");
             assert_eq!(has_root, takes_all, "{mode}: {domains}");
+            assert_eq!(resolver.describe().starts_with("all names"), takes_all);
         }
     });
 }

@@ -4,6 +4,7 @@ mod certificates;
 mod docker;
 mod first_hour;
 mod kubernetes;
+mod names;
 mod shares;
 
 use std::time::Duration;

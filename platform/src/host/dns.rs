@@ -35,8 +35,8 @@ pub struct ResolverPlan {
     pub zones: Vec<Zone>,
     /// Whether we also resolve all other names.
     pub is_everything: bool,
-    /// Whether that is needed only to find aliases of the zones. A resolver that uses DNS over TLS
-    /// then keeps the other names, because we would send them unencrypted.
+    /// Whether we may pass those names to the machine's usual servers. We would send them
+    /// unencrypted, so a resolver that uses DNS over TLS keeps them.
     #[serde(default)]
     pub yields_to_tls: bool,
     /// The domain to append to short names, before the host's own ones.

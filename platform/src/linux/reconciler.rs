@@ -147,6 +147,7 @@ impl Host for Reconciler {
             closes_ports: link.is_some_and(|link| link.forwarding.closes_ports()),
             confines_names: link.is_some_and(|link| link.forwarding.confines_names()),
             sends_all_queries: self.dns.sends_all_queries(),
+            has_yielded_to_tls: self.dns.has_yielded_to_tls(),
             follows_resolver_plan: self.dns.is_applied(),
             resolver: self.dns.description.clone(),
             problems: self.problems(),

@@ -16,7 +16,7 @@ impl HostManager {
     /// The admins' DNS entries, and their effect on this machine.
     pub fn dns_entries(&mut self, node: &Node) -> Vec<DnsEntryView> {
         self.is_outdated |= self.desired.names.refresh_entries(node);
-        self.desired.names.entries()
+        self.desired.names.entries(&self.host.status())
     }
 
     /// Whether this machine advertises itself as an exit.

@@ -105,6 +105,12 @@ impl HostDns {
             .is_some_and(|(resolver, _)| resolver.sends_all_queries())
     }
 
+    pub(super) fn has_yielded_to_tls(&self) -> bool {
+        self.managed
+            .as_ref()
+            .is_some_and(|(resolver, _)| resolver.has_yielded_to_tls())
+    }
+
     /// The plan, if programs may send their queries for our zone to other servers too.
     pub(super) fn contested_plan(&self) -> Option<ResolverPlan> {
         let (_, plan) = self.managed.as_ref()?;

@@ -62,6 +62,8 @@ pub struct Resolver {
     applied: Option<ResolverPlan>,
     /// Whether resolv.conf had our search domain after the plan was applied.
     had_search_domain: bool,
+    /// See [`ResolverPlan::yields_to_tls`].
+    has_yielded_to_tls: bool,
 }
 
 impl Resolver {
@@ -73,6 +75,7 @@ impl Resolver {
             kind,
             applied: None,
             had_search_domain: false,
+            has_yielded_to_tls: false,
         }
     }
 
@@ -217,6 +220,12 @@ impl Resolver {
         }
     }
 
+    /// Whether the host keeps the names outside our zones, although the plan asks for them.
+    #[must_use]
+    pub fn has_yielded_to_tls(&self) -> bool {
+        self.has_yielded_to_tls
+    }
+
     /// For `status`: how mesh names are resolved on this host, or what to do if they are not.
     #[must_use]
     pub fn describe(&self) -> String {
@@ -237,7 +246,7 @@ impl Resolver {
                      overwritten ({by})"
                 )
             }
-            Some(plan) if plan.is_everything => {
+            Some(plan) if plan.is_everything && !self.has_yielded_to_tls => {
                 format!("all names are resolved through the mesh (by {by})")
             }
             Some(plan) => {
@@ -255,7 +264,7 @@ impl Resolver {
         }
     }
 
-    async fn change(&self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
+    async fn change(&mut self, plan: &ResolverPlan, state: &dyn Journal) -> Result<()> {
         match self.kind {
             ResolverKind::NetworkManager | ResolverKind::Resolvconf | ResolverKind::File
                 if helper::is_used(&self.host) =>
@@ -264,7 +273,11 @@ impl Resolver {
                 JOURNAL.write(state, &Undo::ByHelper { interface })?;
                 helper::ask(&self.host, Request::Apply(plan.clone()), state).await
             }
-            ResolverKind::Resolved => resolved::apply(&Bus::connect(&self.host).await?, plan).await,
+            ResolverKind::Resolved => {
+                let bus = Bus::connect(&self.host).await?;
+                self.has_yielded_to_tls = resolved::apply(&bus, plan).await?;
+                Ok(())
+            }
             ResolverKind::NetworkManager => network_manager::apply(&self.host, plan, state).await,
             ResolverKind::Resolvconf => resolvconf::apply(&self.host, plan, state).await,
             ResolverKind::File => file::apply(&self.host, plan, state),

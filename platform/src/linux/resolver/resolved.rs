@@ -54,8 +54,9 @@ pub(super) async fn answers(bus: &Bus) -> bool {
     bus.call(&PEER, "Ping", &()).await.is_ok()
 }
 
-pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
-    let plan = &without_downgrade(bus, plan).await?;
+/// Returns whether the plan has yielded the other names to DNS over TLS.
+pub(super) async fn apply(bus: &Bus, wanted: &ResolverPlan) -> Result<bool> {
+    let plan = &without_downgrade(bus, wanted).await?;
     let index = index(plan);
     // Set the zones before the servers: systemd-resolved would send every query to a link that has
     // servers but no zones.
@@ -70,7 +71,7 @@ pub(super) async fn apply(bus: &Bus, plan: &ResolverPlan) -> Result<()> {
     bus.call(&MANAGER, "SetLinkDNS", &(index, servers)).await?;
     // The cache may contain negative responses of other servers for our names.
     let _entries_expire_anyway = bus.call(&MANAGER, "FlushCaches", &()).await;
-    Ok(())
+    Ok(plan != wanted)
 }
 
 /// Whether the link still has everything that [`apply`] has set. Servers and domains that the owner
