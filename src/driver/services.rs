@@ -243,6 +243,7 @@ impl Services {
         let parsed = declared.iter().filter_map(|it| parse_declared(it).ok());
         self.expected = parsed.map(|(definition, _)| definition).collect();
         self.keep_listeners(node);
+        self.listeners.assume_local_targets(&self.proxy);
     }
 
     fn keep_listeners(&mut self, node: &Node) {

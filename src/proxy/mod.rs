@@ -436,6 +436,11 @@ impl ServiceProxy {
         lock(&self.common.dialer.local_targets).clone()
     }
 
+    /// Replaces those targets. Each stays until its proxy has located it.
+    pub(crate) fn set_local_targets(&self, targets: LocalTargets) {
+        *lock(&self.common.dialer.local_targets) = targets;
+    }
+
     /// Replaces the ports of this machine at which an intruder would get datagrams. Their UDP
     /// clients are dropped.
     pub(crate) fn set_taken(&self, ports: BTreeSet<Port>) {

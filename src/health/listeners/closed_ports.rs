@@ -1,37 +1,54 @@
 //! Decides which ports the host closes, so that no caller can bypass the proxy and claim to be
 //! another one.
 
+use std::collections::BTreeSet;
+
 use overlay::PublishedService;
 use platform::host::ClosedPort;
 use platform::listeners::ServerSocket;
 use wire::service::Protocol;
 
 use super::Listeners;
-use crate::proxy::{HTTP_PORT, Port, identity};
+use crate::proxy::{HTTP_PORT, Port, ServiceProxy, identity};
 
 impl Listeners {
+    /// Assumes that a target is on this machine if its port had a server there in the last run.
+    /// Otherwise the port would be open until the proxy has resolved the target.
+    pub(crate) fn assume_local_targets(&mut self, proxy: &ServiceProxy) {
+        for ours in &self.services {
+            if let Some(target) = &ours.target
+                && self.owners.owner((ours.protocol, target.port())).is_some()
+            {
+                self.local_targets.entry(target.to_string()).or_default();
+            }
+        }
+        proxy.set_local_targets(self.local_targets.clone());
+        self.find_servers();
+    }
+
     /// The ports that the host must close.
     pub(crate) fn closed_ports(&self) -> Vec<ClosedPort> {
-        let closed = self.servers.iter().filter(|port| self.is_closed(**port));
+        let opened = self.opened_ports();
         let describe = |port: &Port| ClosedPort {
             port: port.1,
             users: self.owners.users(*port).into_iter().collect(),
             has_proxy: self.has_proxy(*port),
             other_servers: self.other_servers.get(port).cloned().unwrap_or_default(),
         };
-        closed.map(describe).collect()
+        self.servers.difference(&opened).map(describe).collect()
     }
 
     /// Whether the port of a service's server is among [`Self::closed_ports`].
     pub(crate) fn closes_port_of(&self, service: &PublishedService) -> bool {
         self.server_port(service)
-            .is_some_and(|port| self.is_closed(port))
+            .is_some_and(|port| !self.opened_ports().contains(&port))
     }
 
     /// The service whose closed port a new one would open without being told to.
     pub(crate) fn opened_by(&self, new: &PublishedService) -> Option<&PublishedService> {
         let port = self.server_port(new)?;
-        let is_opening = !new.trusts_proxy() && !new.keeps_port_open && self.is_closed(port);
+        let is_opening =
+            !new.trusts_proxy() && !new.keeps_port_open && !self.opened_ports().contains(&port);
         let is_other = |ours: &&PublishedService| {
             self.server_port(ours) == Some(port) && identity(ours) != identity(new)
         };
@@ -57,10 +74,10 @@ impl Listeners {
     }
 
     /// The owner opens a port with an option, or by also publishing it as a plain service.
-    fn is_closed(&self, port: Port) -> bool {
-        let at_port = |ours: &&PublishedService| self.server_port(ours) == Some(port);
-        let mut services = self.services.iter().filter(at_port);
-        services.all(|ours| ours.trusts_proxy() && !ours.keeps_port_open)
+    fn opened_ports(&self) -> BTreeSet<Port> {
+        let opens = |ours: &&PublishedService| !ours.trusts_proxy() || ours.keeps_port_open;
+        let opening = self.services.iter().filter(opens);
+        opening.filter_map(|ours| self.server_port(ours)).collect()
     }
 
     /// Whether one of our proxies listens at this port of the mesh addresses.

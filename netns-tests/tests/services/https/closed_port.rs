@@ -86,15 +86,8 @@ fn only_the_proxy_root_and_its_own_user_reach_an_application_behind_https() {
     assert_eq!(open(), trusted);
     server.stop();
     assert_eq!(open(), trusted, "the application still believes headers");
-    let knocking = neighbour.start(&["/usr/bin/python3", "-c", KNOCK, &lan.to_string()]);
-    await_output(&knocking, "knocking");
     server.up();
     member.await_ping(mesh, DEADLINE);
-    assert!(
-        !knocking.stdout().contains("open"),
-        "it must be closed during the start"
-    );
-    drop(knocking);
 
     let plain = ["publish", "plain", "--port", "3000"];
     server.refused(&plain, &["--keep-port-open"]);
@@ -107,6 +100,29 @@ fn only_the_proxy_root_and_its_own_user_reach_an_application_behind_https() {
     assert_eq!(open(), all);
     let both = " --keep-port-open --identity-headers";
     assert_eq!(publish(&server, mesh, both), (true, false));
+}
+
+#[test]
+fn the_port_stays_closed_while_the_node_starts() {
+    let lab = Lab::new();
+    let [server, neighbour] = ["a", "neighbour"].map(|name| lab.machine(name));
+    let (mesh, lan) = (server.up().v4.into(), server.underlay()[0]);
+    let _application = start_application(&server);
+
+    for options in [String::new(), format!(" --to {lan}:3000")] {
+        let await_headers = || {
+            wait_until("the port is closed", DEADLINE, || {
+                publish(&server, mesh, &options).0.then_some(())
+            });
+        };
+        await_headers();
+        server.stop();
+        let knocking = neighbour.start(&["/usr/bin/python3", "-c", KNOCK, &lan.to_string()]);
+        await_output(&knocking, "knocking");
+        server.up();
+        await_headers();
+        assert!(!knocking.stdout().contains("open"), "with `{options}`");
+    }
 }
 
 #[test]
