@@ -16,6 +16,7 @@ use wire::{Candidate, GuestKey, Invite, StreamUrl};
 use zeroize::Zeroizing;
 
 pub(crate) use self::damage::RESTORE_KEYS;
+pub use self::damage::missing_essential;
 use self::damage::{
     load_ledger, load_precious, load_rebuildable, missing, must_be_unused, unreadable,
 };

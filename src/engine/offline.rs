@@ -6,6 +6,7 @@ use platform::host::{Ending, Host};
 use platform::system_host;
 use wire::Invite;
 
+pub use crate::driver::state::missing_essential;
 pub use crate::driver::{is_member, save_proxy, was_userspace};
 pub use crate::store::{Damage, Found, open_journal, survey};
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hopmesh::engine::offline::{self, Damage, Found};
 use platform::advice::{ROOT, restrict_access};
@@ -25,6 +25,7 @@ struct DirectoryFacts {
     user: u32,
     free: Option<u64>,
     files: Vec<(String, Found)>,
+    missing: Option<PathBuf>,
 }
 
 /// Checks the directory at `path`. `user` is the user ID of the daemon, if it is running.
@@ -55,6 +56,7 @@ pub(super) fn check(path: &Path, user: Option<u32>) -> Outcome {
         user,
         free,
         files,
+        missing: offline::missing_essential(path),
     };
     match offline::survey(path) {
         Ok(files) => judge(&facts(inspect::free_space(path).ok(), files)),
@@ -91,6 +93,7 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
         user,
         free,
         files,
+        missing,
     } = facts;
 
     let mut found = Vec::new();
@@ -121,7 +124,13 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
         ));
     }
 
-    found.extend(judge_keys(path, files));
+    if let Some(missing) = missing {
+        found.push(Outcome::failed(
+            format!("{} is missing", missing.display()),
+            "restore it from a backup",
+        ));
+    }
+
     found.extend(
         files
             .iter()
@@ -134,17 +143,6 @@ fn judge(facts: &DirectoryFacts) -> Outcome {
             files.len()
         ))
     })
-}
-
-/// Finds a member that lacks its keys or its membership.
-fn judge_keys(path: &str, files: &[(String, Found)]) -> Option<Outcome> {
-    let has = |wanted: &str| files.iter().any(|(name, _)| name == wanted);
-    let mut essential = ["identity.state", "network.state"].into_iter();
-    let missing = essential.find(|name| has("ledger.state") && !has(name))?;
-    Some(Outcome::failed(
-        format!("{path}/{missing} is missing"),
-        "restore it from a backup",
-    ))
 }
 
 fn judge_file(path: &str, name: &str, file: &Found) -> Option<Outcome> {
@@ -194,6 +192,7 @@ mod tests {
             user: 0,
             free: Some(1 << 40),
             files,
+            missing: None,
         }
     }
 

@@ -7,6 +7,8 @@
 //! | the ledger | it keeps the entries that still verify, and is in doubt |
 //! | any other | it is set aside, and the node starts without it |
 
+use std::path::{Path, PathBuf};
+
 use anyhow::Result;
 use overlay::Identity;
 use overlay::state::{self, StateError, StateFile, StoredLedger};
@@ -31,12 +33,24 @@ const OF_MEMBERS: [StateFile; 5] = [
 
 /// Refuses a directory without a membership if it has had one.
 pub(super) fn must_be_unused(directory: &StateDirectory, keys: Option<&Identity>) -> Result<()> {
-    let exists = |file| store_file(file).exists_in(directory.path());
     // A machine creates its keys before it joins, but starts only as a member.
-    if keys.is_some_and(|keys| keys.starts > 0) || OF_MEMBERS.into_iter().any(exists) {
+    if keys.is_some_and(|keys| keys.starts > 0) || has_had_membership(directory.path()) {
         return Err(missing(directory, StateFile::Network));
     }
     Ok(())
+}
+
+/// The file that a member's directory lacks for a start, if it has no mirror either.
+#[must_use]
+pub fn missing_essential(directory: &Path) -> Option<PathBuf> {
+    let essential = [StateFile::Identity, StateFile::Network].map(store_file);
+    let missing = essential.iter().find(|file| !file.exists_in(directory))?;
+    has_had_membership(directory).then(|| missing.path_in(directory))
+}
+
+fn has_had_membership(directory: &Path) -> bool {
+    let exists = |file| store_file(file).exists_in(directory);
+    OF_MEMBERS.into_iter().any(exists)
 }
 
 /// The error for a file without which a member cannot start.
