@@ -29,4 +29,5 @@ pub use generated::*;
 pub use json::Named;
 pub use metadata::{Metadata, ROOT_KEY, SUDO_USER};
 pub use platform::descriptors::{DescriptorStream, Descriptors};
+pub use problem::LEDGER_DAMAGE;
 pub use problems::{ERROR_LINE, NEEDS_POLICY, NEEDS_ROOT_KEY};

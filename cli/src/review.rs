@@ -99,7 +99,7 @@ fn approve_entry(
 }
 
 fn dismiss(request: api::DismissRequest, context: &mut Context<'_>) -> Result<(), Failure> {
-    let is_damage = request.entries == ["damage"];
+    let is_damage = request.entries == [api::LEDGER_DAMAGE];
     let reply = client::call(context, async |client| {
         client.membership().dismiss(request).await
     })?;
