@@ -16,9 +16,7 @@ const CAFE: &str = "02:00:00:00:00:02";
 #[test]
 fn a_hub_listens_only_in_the_lan_where_its_device_was_added() {
     let lab = Lab::new();
-    let laptop = lab.machine("laptop");
-    let router = laptop.container("router");
-    laptop.up();
+    let (laptop, router) = laptop_and_router(&lab);
     laptop.ip(&format!(
         "link add docker0 up type bridge\naddr add {BRIDGE}/16 dev docker0"
     ));
@@ -65,9 +63,7 @@ fn a_hub_listens_only_in_the_lan_where_its_device_was_added() {
 #[test]
 fn a_device_of_version_0_3_belongs_to_the_lan_of_the_upgrade() {
     let lab = Lab::new();
-    let laptop = lab.machine("laptop");
-    let router = laptop.container("router");
-    laptop.up();
+    let (laptop, router) = laptop_and_router(&lab);
     let mut hub = Hub::start(&laptop);
     laptop.json(&["hub", "device", "add", "plug"]);
     hub.kill();
@@ -89,6 +85,14 @@ fn a_device_of_version_0_3_belongs_to_the_lan_of_the_upgrade() {
     visit(&laptop, &router, CAFE, 10);
     hub.restart();
     assert!(!answers(&router, "192.168.1.10"));
+}
+
+/// A running laptop, and a router to which it is not connected yet.
+fn laptop_and_router(lab: &Lab) -> (Machine, Machine) {
+    let laptop = lab.machine("laptop");
+    let router = laptop.container("router");
+    laptop.up();
+    (laptop, router)
 }
 
 /// Connects the laptop to a LAN whose router has this hardware address.
