@@ -33,7 +33,7 @@ pub struct Server {
     pub host_key: PathBuf,
 }
 
-/// What an account on a server is meant for. A login by identity gets no more than that.
+/// The purpose of an account on a server, which limits a login by identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccountKind {
     /// It has a shell, with which its user could forward connections anyway.

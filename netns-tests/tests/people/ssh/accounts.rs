@@ -1,4 +1,4 @@
-//! A grant gives no more than the account is meant for.
+//! A grant keeps an account's own restrictions.
 
 use super::*;
 

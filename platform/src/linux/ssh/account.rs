@@ -1,4 +1,4 @@
-//! Finds out what an account is meant for, from its shell, sshd's configuration and its keys.
+//! Classifies an account by its shell, sshd's configuration and its keys.
 //!
 //! Must never: read an account's files with more rights than it has.
 
