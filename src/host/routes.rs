@@ -167,6 +167,11 @@ impl Routes {
                 subnets: wanted.fenced.subnets.clone(),
                 name_servers: wanted.fenced.name_servers.clone(),
                 closed_ports: self.closed_ports.clone(),
+                containers: self
+                    .bridges
+                    .iter()
+                    .flat_map(|it| it.containers.clone())
+                    .collect(),
             },
             unaccepted: wanted.unaccepted.clone(),
             table_number: self.table_number,

@@ -1,6 +1,8 @@
 //! Containers on a member: with the rules of a newer Docker than `home::docker` has, and with
 //! podman.
 
+mod closed_port;
+
 use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
@@ -360,39 +362,4 @@ fn podman_works_if_it_starts_after_the_node_has_turned_on_forwarding() {
         "0",
         "the owner's setting must return"
     );
-}
-
-#[test]
-fn a_container_behind_https_is_closed_at_its_own_address_too() {
-    let lab = Lab::new();
-    let [host, neighbour] = ["a", "neighbour"].map(|name| lab.machine(name));
-    host.up();
-    host.json(&["publish", "app", "--port", "8080", "--https"]);
-    let [web, database] = docker(&host);
-    let _server = listen(&web, 80);
-    let lan = host.underlay4().expect("IPv4");
-    neighbour.ip(&format!("route add {WEB} via {lan}"));
-
-    let ways = [
-        ("neighbour", &neighbour, 0),
-        ("local user", &host, 4002),
-        ("root", &host, 0),
-        ("same bridge", &database, 0),
-    ];
-    let await_open = |expected: &[&str]| {
-        let is_open = |(_, from, uid): &&(&str, &Machine, u32)| {
-            let connect = format!("timeout 1 setpriv --reuid {uid} bash -c ': </dev/tcp/{WEB}/80'");
-            from.run(&["sh", "-c", &connect]).code == Some(0)
-        };
-        wait_until(&format!("only {expected:?} connect"), DEADLINE, || {
-            let open = Vec::from_iter(ways.iter().filter(is_open).map(|way| way.0));
-            (open == expected).then_some(())
-        });
-    };
-    await_open(&["root", "same bridge"]);
-    host.stop();
-    await_open(&["root", "same bridge"]);
-    host.up();
-    host.json(&["unpublish", "app"]);
-    await_open(&ways.map(|way| way.0));
 }

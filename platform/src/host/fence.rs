@@ -24,6 +24,9 @@ pub struct Fence {
     /// The ports that are closed, also while the node runs.
     #[n(4)]
     pub closed_ports: Vec<ClosedPort>,
+    /// The prefixes of the machine's containers, to which those ports may lead.
+    #[cbor(n(5), with = "prefixes")]
+    pub containers: Vec<IpNet>,
 }
 
 /// The TCP port of a server that believes our proxy about its callers. No other machine may reach

@@ -42,7 +42,7 @@ pub(super) async fn close(journal: &dyn Journal, shared: &[Switch]) -> Result<bo
         return Ok(false);
     };
     let mut rules = chains(&fence, &[&fence.ranges[..], &fence.subnets].concat());
-    let translations = translation::find(&fence.closed_ports).await;
+    let translations = translation::find(&fence).await;
     rules.extend(servers::close_ports(
         &fence.closed_ports,
         &translations,

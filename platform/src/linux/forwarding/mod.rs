@@ -166,7 +166,7 @@ impl Forwarding {
         let Some(mut wanted) = self.wanted.clone() else {
             return;
         };
-        wanted.translations = translation::find(&wanted.fence.closed_ports).await;
+        wanted.translations = translation::find(&wanted.fence).await;
         self.failure = self
             .change_where_accepted(&wanted, state)
             .await
@@ -283,7 +283,7 @@ impl Forwarding {
     /// necessary.
     pub(super) async fn hold_rules(&mut self, state: &dyn Journal) -> bool {
         if let Some(plan) = &self.applied
-            && translation::find(&plan.fence.closed_ports).await != plan.translations
+            && translation::find(&plan.fence).await != plan.translations
         {
             self.enforce(state).await;
         }

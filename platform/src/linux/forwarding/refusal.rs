@@ -126,7 +126,10 @@ impl Refusal {
             Feature::Guard => (Loss::Guard, "nf_tables"),
             Feature::Confinement => (Loss::Confinement, "nf_tables"),
             Feature::Fence => (Loss::Fence, "nft_ct and nft_reject_inet"),
-            Feature::ClosedPorts => (Loss::ClosedPorts, "nft_fib_inet and nft_reject_inet"),
+            Feature::ClosedPorts => (
+                Loss::ClosedPorts,
+                "nft_fib_inet, nft_reject_inet, nft_chain_nat and nft_nat",
+            ),
             Feature::Redirects => (Loss::Redirects, "nf_tables, outside a user namespace"),
             Feature::Names => (Loss::MuslNames, "nf_tables"),
             Feature::ContainerNames => (

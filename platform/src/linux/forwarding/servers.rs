@@ -8,7 +8,7 @@ use wire::service::Protocol;
 
 use super::ForwardingPlan;
 use super::ruleset::family;
-use super::translation::Translation;
+use super::translation::{Translation, servers_behind};
 use crate::host::ClosedPort;
 use crate::linux::nftables::chain;
 
@@ -16,6 +16,8 @@ use crate::linux::nftables::chain;
 /// worker of the server that has another user.
 const OPENS: &str = "tcp flags & (syn | ack) == syn";
 const ACCEPTS: &str = "tcp flags & (syn | ack) == syn | ack";
+/// Engines translate at the priority -100, which `nft` cannot name in every hook.
+const BEFORE_DESTINATION_NAT: i32 = -110;
 
 /// The chains for the servers of a plan.
 pub(super) fn chains(plan: &ForwardingPlan) -> Vec<String> {
@@ -39,39 +41,65 @@ pub(super) fn close_ports(
     if ports.is_empty() {
         return vec![];
     }
+    let mut open = vec![];
     let mut arriving = vec![];
     let mut local = vec![];
     for closed in ports {
-        let to_port = format!("tcp dport {}", closed.port);
         let proxied = own.iter().filter(|_| closed.has_proxy);
-        for open in proxied.chain(&closed.other_servers) {
-            let accept = format!("{to_port} {} daddr {open} accept", family(*open));
-            arriving.push(accept.clone());
-            local.push(accept);
+        for address in proxied.chain(&closed.other_servers) {
+            open.push(format!("{} accept", to(*address, closed.port)));
         }
-        let of_others = of_others(&closed.users);
-        arriving.push(format!(
-            "{to_port} iifname != \"lo\" fib daddr type local drop"
-        ));
-        local.push(format!(
-            "{to_port} fib daddr type local {of_others} reject with tcp reset"
-        ));
 
-        for Translation { server, .. } in translations.iter().filter(|it| it.port == closed.port) {
-            let (ip, port) = (server.ip(), server.port());
-            let direct = format!(
-                "{} daddr {ip} tcp dport {port} fib daddr type != local",
-                family(ip)
-            );
+        let refuse = format!("{} reject with tcp reset", of_others(&closed.users));
+        let mut numbers = BTreeSet::from([closed.port]);
+        for server in servers_behind(translations, closed.port) {
+            let direct = to(server.ip(), server.port());
             // The containers on the same bridge are usually parts of the application.
             arriving.push(format!("{direct} fib daddr . iif oif missing drop"));
-            local.push(format!("{direct} {of_others} reject with tcp reset"));
+            local.push(format!("{direct} {refuse}"));
+            let to_server = translations.iter().filter(|it| it.server == server);
+            numbers.extend(to_server.map(|it| it.port));
+        }
+        for port in numbers {
+            let published = format!("tcp dport {port} fib daddr type local");
+            arriving.push(format!("{published} iifname != \"lo\" drop"));
+            local.push(format!("{published} {refuse}"));
         }
     }
-    vec![
-        chain("closed", "filter hook prerouting priority mangle", arriving),
-        chain("closed_here", "filter hook output priority mangle", local),
-    ]
+
+    let closing = |name, hook, rules: Vec<String>| {
+        let kind = format!("filter hook {hook} priority mangle");
+        chain(name, &kind, open.iter().cloned().chain(rules))
+    };
+    let mut chains = vec![
+        closing("closed", "prerouting", arriving),
+        closing("closed_here", "output", local),
+    ];
+    chains.extend(keep_for_proxies(ports, own));
+    chains
+}
+
+/// Keeps an engine from sending the clients of our proxies straight to a container. Only the first
+/// translation of a connection counts, so ours comes first and changes nothing.
+fn keep_for_proxies(ports: &[ClosedPort], own: &[IpAddr]) -> Vec<String> {
+    let mut rules = vec![];
+    for closed in ports.iter().filter(|closed| closed.has_proxy) {
+        for &own in own {
+            rules.push(format!(
+                "{} dnat {} to {own}",
+                to(own, closed.port),
+                family(own)
+            ));
+        }
+    }
+    if rules.is_empty() {
+        return vec![];
+    }
+    let at_hook = |hook| {
+        let kind = format!("nat hook {hook} priority {BEFORE_DESTINATION_NAT}");
+        chain(&format!("proxied_{hook}"), &kind, rules.clone())
+    };
+    ["prerouting", "output"].map(at_hook).into()
 }
 
 /// Drops the answers of other users' servers.
@@ -107,6 +135,10 @@ fn close_taken(plan: &ForwardingPlan) -> String {
         }
     }
     chain("taken", "filter hook input priority filter", rules)
+}
+
+fn to(address: IpAddr, port: u16) -> String {
+    format!("{} daddr {address} tcp dport {port}", family(address))
 }
 
 fn of_others(users: &[u32]) -> String {
