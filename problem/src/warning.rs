@@ -209,7 +209,8 @@ impl fmt::Display for Warning {
             ),
             Self::NoIdentityHeaders => f.write_str(
                 "The application gets no identity headers, such as Hopmesh-User, because this node \
-                 does not close its port. If nobody else can reach it, add --identity-headers.",
+                 does not close its port. If a service without --https has the same port, withdraw \
+                 that one. If nobody else can reach the port, add --identity-headers.",
             ),
             Self::ApplicationOnlyOnIpv6 { port } => write!(
                 f,

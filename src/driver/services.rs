@@ -116,16 +116,7 @@ impl Services {
         sharing_nodes: &[String],
         server_uid: Option<u32>,
     ) -> Result<(), CallError> {
-        if self.closed.is_some()
-            && let Some(other) = self.listeners.opened_by(&definition)
-        {
-            let message = format!(
-                "this would open the port of {}, whose callers could then pass for others: add \
-                 --keep-port-open if you want that",
-                other.name
-            );
-            return Err(CallError::new(CallErrorKind::Precondition, message));
-        }
+        self.check_closed_ports(&definition)?;
         self.offer(
             node,
             definition.clone(),

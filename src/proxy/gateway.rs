@@ -108,7 +108,7 @@ fn is_special(ip: IpAddr) -> bool {
 
 /// Whether an address belongs to this machine. Unlike a list of its addresses, the answer is never
 /// out of date.
-pub(super) fn is_own(address: SocketAddr) -> io::Result<bool> {
+pub(crate) fn is_own(address: SocketAddr) -> io::Result<bool> {
     if address.ip().is_loopback() {
         return Ok(true);
     }

@@ -76,6 +76,7 @@ use listening::{Entrance, Server, Sockets, Thread};
 use service::ProxiedService;
 
 pub use callers::Callers;
+pub(crate) use gateway::is_own;
 pub use https::prepare_for_fuzzer as prepare_https_request;
 pub(crate) use https::redirect::HTTP_PORT;
 pub(crate) use https::{CertificateFiles, Names};
@@ -436,9 +437,10 @@ impl ServiceProxy {
         lock(&self.common.dialer.local_targets).clone()
     }
 
-    /// Replaces those targets. Each stays until its proxy has located it.
-    pub(crate) fn set_local_targets(&self, targets: LocalTargets) {
-        *lock(&self.common.dialer.local_targets) = targets;
+    /// Counts a target among those, until its proxy has located it.
+    pub(crate) fn assume_local(&self, target: &Target) {
+        let mut targets = lock(&self.common.dialer.local_targets);
+        targets.entry(target.to_string()).or_default();
     }
 
     /// Replaces the ports of this machine at which an intruder would get datagrams. Their UDP

@@ -8,12 +8,27 @@ use platform::clock;
 use platform::host::ClosedPort;
 
 use super::Services;
+use crate::error::{CallError, CallErrorKind};
 use crate::health::Listener;
 
 impl Services {
     /// The ports that the host must close.
     pub(in crate::driver) fn closed_ports(&self) -> Vec<ClosedPort> {
         self.listeners.closed_ports()
+    }
+
+    /// Refuses a new service that would open the closed port of another one.
+    pub(super) fn check_closed_ports(&mut self, new: &PublishedService) -> Result<(), CallError> {
+        self.listeners.note_own_target(new, &self.proxy);
+        let (Some(_), Some(other)) = (&self.closed, self.listeners.opened_by(new)) else {
+            return Ok(());
+        };
+        let message = format!(
+            "this would open the port of {}, whose callers could then pass for others: add \
+             --keep-port-open if you want that",
+            other.name
+        );
+        Err(CallError::new(CallErrorKind::Precondition, message))
     }
 
     /// Notes the ports that the host has closed. Only their servers learn who is calling.

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use overlay::PublishedService;
+use overlay::{Host, PublishedService};
 use platform::host::ClosedPort;
 use platform::listeners::ServerSocket;
 use wire::service::Protocol;
 
 use super::Listeners;
-use crate::proxy::{HTTP_PORT, Port, ServiceProxy, identity};
+use crate::proxy::{HTTP_PORT, Port, ServiceProxy, identity, is_own};
 
 impl Listeners {
     /// Assumes that a target is on this machine if its port had a server there in the last run.
@@ -19,11 +19,22 @@ impl Listeners {
             if let Some(target) = &ours.target
                 && self.owners.owner((ours.protocol, target.port())).is_some()
             {
-                self.local_targets.entry(target.to_string()).or_default();
+                proxy.assume_local(target);
             }
         }
-        proxy.set_local_targets(self.local_targets.clone());
+        self.local_targets = proxy.local_targets();
         self.find_servers();
+    }
+
+    /// Notes a new service whose target is an address of this machine, before it has a proxy.
+    pub(crate) fn note_own_target(&mut self, new: &PublishedService, proxy: &ServiceProxy) {
+        if let Some(target) = &new.target
+            && let Host::Address(ip) = target.host()
+            && is_own((*ip, target.port()).into()).unwrap_or(false)
+        {
+            proxy.assume_local(target);
+            self.local_targets = proxy.local_targets();
+        }
     }
 
     /// The ports that the host must close.

@@ -44,13 +44,17 @@ fn connects(from: &Machine, uid: u32, address: IpAddr, port: u16) -> bool {
     from.run(&Vec::from_iter(curl.split(' '))).code == Some(0)
 }
 
+fn page(server: &Machine, address: IpAddr) -> String {
+    let resolve = format!("app.home.internal:443:{address}");
+    let curl = ["curl", "-sk", "--resolve", &resolve, super::APP];
+    server.run(&curl).stdout
+}
+
 /// Publishes the application. Returns whether it learns its callers, and whether `publish` warns.
 fn publish(server: &Machine, address: IpAddr, options: &str) -> (bool, bool) {
     let reply = patiently(server, &format!("publish app --port 3000 --https{options}"));
-    let resolve = format!("app.home.internal:443:{address}");
-    let curl = ["curl", "-sk", "--resolve", &resolve, super::APP];
     let page = wait_until("the proxy answers", DEADLINE, || {
-        Some(server.run(&curl).stdout).filter(|page| page.contains("port 3000"))
+        Some(page(server, address)).filter(|page| page.contains("port 3000"))
     });
     let warns = reply["warning_details"][0]["code"] == "no-identity-headers";
     (page.contains("Hopmesh-Caller: a\n"), warns)
@@ -91,6 +95,9 @@ fn only_the_proxy_root_and_its_own_user_reach_an_application_behind_https() {
 
     let plain = ["publish", "plain", "--port", "3000"];
     server.refused(&plain, &["--keep-port-open"]);
+    let target = format!("{lan}:3000");
+    let forwarded = ["publish", "plain", "--port", "4000", "--to", &target];
+    server.refused(&forwarded, &["--keep-port-open"]);
     server.json(&[&plain[..], &["--keep-port-open"]].concat());
     assert_eq!(publish(&server, mesh, ""), (false, true));
     assert_eq!(open(), all);
@@ -110,17 +117,14 @@ fn the_port_stays_closed_while_the_node_starts() {
     let _application = start_application(&server);
 
     for options in [String::new(), format!(" --to {lan}:3000")] {
-        let await_headers = || {
-            wait_until("the port is closed", DEADLINE, || {
-                publish(&server, mesh, &options).0.then_some(())
-            });
-        };
-        await_headers();
+        assert_eq!(publish(&server, mesh, &options), (true, false));
         server.stop();
         let knocking = neighbour.start(&["/usr/bin/python3", "-c", KNOCK, &lan.to_string()]);
         await_output(&knocking, "knocking");
         server.up();
-        await_headers();
+        wait_until("the proxy is back", DEADLINE, || {
+            page(&server, mesh).contains("Hopmesh-Caller").then_some(())
+        });
         assert!(!knocking.stdout().contains("open"), "with `{options}`");
     }
 }
