@@ -99,9 +99,10 @@ fn for_command(error: &CommandError) -> Option<String> {
              `hopmesh policy set FILE`"
         }
         CommandError::NameInPolicy(name) => &format!("`hopmesh rename MACHINE {name}`"),
-        CommandError::ServiceNotDelegated(service, machine) => &format!(
-            "choose it or another machine with `hopmesh delegate {machine} {service}`, then repeat \
-             the change"
+        CommandError::ServiceNotDelegated(_, machine, names) => &format!(
+            "choose it with `hopmesh delegate {machine} {}`, or choose another machine; then \
+             repeat the change",
+            Vec::from_iter(names.iter().map(|name| name.as_str())).join(" ")
         ),
         CommandError::FormerNameInPolicy(..) => {
             "change that with `hopmesh policy edit` or `hopmesh dns forward` first"

@@ -5,6 +5,7 @@ use crate::limits::{DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, PING
 use crate::state::StateFile;
 use ipnet::{IpNet, Ipv4Net};
 use routing::range::AddressError;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use wire::control::Message;
@@ -178,11 +179,12 @@ pub enum CommandError {
     #[error("the access policy still calls this machine {0}")]
     FormerNameInPolicy(Name),
     /// A new rule or alias names a service that a user's device or an ephemeral machine has published.
+    /// The list has all names that this machine's delegation needs.
     #[error(
         "this would lead callers to {0} on {1}, and a user's device or an ephemeral machine needs a \
          delegation for that"
     )]
-    ServiceNotDelegated(Name, Name),
+    ServiceNotDelegated(Name, Name, BTreeSet<Name>),
     /// Admins would ignore a request for another name for this many seconds.
     #[error(
         "this machine has just been renamed: try again in {0} s, or rename it on an admin's machine"

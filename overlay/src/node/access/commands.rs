@@ -73,15 +73,25 @@ impl AccessCommands<'_> {
         let members = self.node.members();
         let needs_delegation =
             |node: &NodeId| members.is_user_device(node) || members.is_ephemeral(node);
-        for name in &added {
-            if let Some(ownership) = self.node.naming.ownership(name, members)
-                && ownership.hosts.is_none()
-                && !ownership.holder.is_delegated
-                && needs_delegation(&ownership.holder.node)
-            {
-                let machine = members.name_of(&ownership.holder.node);
-                return Err(CommandError::ServiceNotDelegated(name.clone(), machine));
-            }
+        let mut undelegated = added.iter().filter_map(|name| {
+            let ownership = self.node.naming.ownership(name, members)?;
+            let holder = &ownership.holder;
+            let lacks_it =
+                ownership.hosts.is_none() && !holder.is_delegated && needs_delegation(&holder.node);
+            lacks_it.then_some((name, holder.node))
+        });
+        if let Some((first, node)) = undelegated.next() {
+            let others = undelegated.filter(|(_, other)| *other == node);
+            let mut names = BTreeSet::from_iter(others.map(|(name, _)| name.clone()));
+            names.insert(first.clone());
+            // A delegation replaces the earlier one.
+            let claims = members.claims_of(&node).into_iter();
+            names.extend(claims.flat_map(|claims| claims.services.clone()));
+            return Err(CommandError::ServiceNotDelegated(
+                first.clone(),
+                members.name_of(&node),
+                names,
+            ));
         }
 
         for name in added {

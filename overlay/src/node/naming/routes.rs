@@ -56,7 +56,10 @@ pub enum RouteState {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RouteRefusal {
     /// The configuration excludes it.
-    #[error("`routes.accept` in the configuration excludes it")]
+    #[error(
+        "`routes.accept` in the configuration excludes it; to reach it without the mesh, list it \
+         in `routes.direct`"
+    )]
     NotAccepted,
     /// The owner wants to reach it without the mesh.
     #[error("`routes.direct` in the configuration contains it")]

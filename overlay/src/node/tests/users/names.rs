@@ -8,9 +8,9 @@ use crate::node::tests::service::{name, publish, web};
 use crate::node::tests::{dns, policy};
 use crate::{CommandError, PublishedService};
 
-fn delegate_web(lab: &mut Lab) {
+fn delegate(lab: &mut Lab, service: &str) {
     lab.command(ADMIN, |node, now| {
-        node.delegate("laptop", vec![name("web")], now)
+        node.delegate("laptop", vec![name(service)], now)
     })
     .unwrap();
     lab.run(SECOND);
@@ -34,7 +34,7 @@ fn the_zone_knows_which_names_a_user_has_chosen() {
     };
     assert_eq!(chosen_by_users(&lab), ["laptop", "web"]);
 
-    delegate_web(&mut lab);
+    delegate(&mut lab, "web");
     assert_eq!(chosen_by_users(&lab), ["laptop"]);
 }
 
@@ -43,12 +43,14 @@ fn a_new_rule_does_not_go_to_a_user_who_has_taken_its_name_in_advance() {
     const RULE: &str = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'";
     let mut lab = office();
     publish(&mut lab, LAPTOP, web()).unwrap();
+    delegate(&mut lab, "db");
     lab.run(20 * SECOND);
     assert_eq!(
         policy::publish(&mut lab, ADMIN, RULE),
         Err(CommandError::ServiceNotDelegated(
             name("web"),
-            name("laptop")
+            name("laptop"),
+            ["db", "web"].map(name).into()
         ))
     );
     let alias = Change::Add("pay".parse().unwrap(), "CNAME web".parse().unwrap());
@@ -57,6 +59,6 @@ fn a_new_rule_does_not_go_to_a_user_who_has_taken_its_name_in_advance() {
         Err(CommandError::ServiceNotDelegated(..))
     ));
 
-    delegate_web(&mut lab);
+    delegate(&mut lab, "web");
     policy::publish(&mut lab, ADMIN, RULE).unwrap();
 }
