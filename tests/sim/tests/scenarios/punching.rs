@@ -67,3 +67,44 @@ fn two_nats_with_port_blocks_meet_however_their_survey_began() {
     }
     assert_eq!(failures, []);
 }
+
+/// Sends a packet every second, for at most so many seconds, until the condition holds.
+fn send_until(
+    world: &mut World,
+    [from, to]: [usize; 2],
+    seconds: u32,
+    holds: impl Fn(&World, usize) -> bool,
+) -> bool {
+    (0..seconds).any(|_| {
+        let packet = world.send(from, to, Family::V4);
+        world.run_for(SECOND).unwrap();
+        packet.is_some_and(|packet| holds(world, packet))
+    })
+}
+
+/// The machine behind the hard NAT then has a path from a spare socket, and a session that lacks
+/// the ML-KEM secret. The seeds vary which machine must start the handshake that adds the secret.
+#[test]
+fn packets_flow_soon_after_the_easy_end_of_a_birthday_search_restarts() {
+    let homes = [
+        Kind::Open,
+        Kind::Open,
+        Kind::PortRestricted,
+        Kind::SymRandom,
+    ]
+    .map(|it| (it, 1));
+    let pair @ [easy, _] = [2, 3];
+    let recovers = |seed: &u64| {
+        let (mut world, _) = settle_in(World::new(*seed), &homes);
+        let has_met = send_until(&mut world, pair, 120, |world, _| is_direct(world, pair));
+        assert!(has_met, "seed {seed}");
+
+        world.kill(easy);
+        world.start(easy);
+        send_until(&mut world, pair, 3, |world, packet| {
+            world.packets().get(packet).arrived.is_some()
+        })
+    };
+    let failures: Vec<u64> = (0..12).filter(|seed| !recovers(seed)).collect();
+    assert!(failures.is_empty(), "seeds {failures:?}");
+}

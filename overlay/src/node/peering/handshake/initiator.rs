@@ -136,10 +136,13 @@ impl Initiator {
             targets.truncate(1);
         }
         if avoids_nat {
+            // The path of a session is open already. If it starts at a spare socket, its address is
+            // not among the remembered ones.
+            let in_use = peer.paths.primary().filter(|_| peer.is_connected());
             let remembered = peer.paths.candidates.remembered();
             let is_safe =
                 |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
-            targets.retain(|remote| remote.candidate().is_none_or(is_safe));
+            targets.retain(|it| Some(*it) == in_use || it.candidate().is_none_or(is_safe));
         }
 
         peer.paths
