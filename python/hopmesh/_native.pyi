@@ -1,19 +1,18 @@
 from collections.abc import Mapping
 from os import PathLike
-from typing import Generic, TypeAlias, TypeVar, final
+from typing import final
 
 __all__ = ["Builder", "Listener", "Node", "Operation", "Stream", "UdpSocket", "Watch", "next_woken", "wake"]
 
-_T = TypeVar("_T")
-_Address: TypeAlias = tuple[str, int]
-_Identity: TypeAlias = tuple[str, str, list[str], bool, bool, str | None, list[str]]
-_Instance: TypeAlias = tuple[str, str, _Address, str | None, dict[str, str], bool]
+type _Address = tuple[str, int]
+type _Identity = tuple[str, str, list[str], bool, bool, str | None, list[str]]
+type _Instance = tuple[str, str, _Address, str | None, dict[str, str], bool]
 
 @final
-class Operation(Generic[_T]):
+class Operation[T]:
     @property
     def number(self) -> int: ...
-    def poll(self) -> tuple[_T] | None: ...
+    def poll(self) -> tuple[T] | None: ...
     def close(self) -> None: ...
 
 def wake(number: int) -> None: ...

@@ -1,7 +1,5 @@
 """Starting a node, and its calls."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

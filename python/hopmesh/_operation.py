@@ -1,18 +1,13 @@
 """Awaits the futures of the native module; src/operation.rs explains how."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
 import functools
 import os
 import threading
-from typing import TypeVar
 
 from . import _native
-
-T = TypeVar("T")
 
 # No operation has this number.
 _STOP = 0
@@ -22,7 +17,7 @@ _threads: list[threading.Thread] = []
 _has_exited = threading.Event()
 
 
-async def run(operation: _native.Operation[T]) -> T:
+async def run[T](operation: _native.Operation[T]) -> T:
     """Returns the result of an operation. Cancelling the task cancels the operation."""
     if _has_exited.is_set():
         raise RuntimeError("hopmesh has already stopped its nodes at exit: import it before you call `atexit.register`")

@@ -1,21 +1,16 @@
 """Listeners and UDP sockets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Self
 
 from . import _native
-from ._operation import T, run
+from ._operation import run
 from ._transport import Flushes, open_streams
 from ._types import Address, ClosedError, Identity
 
-Native = TypeVar("Native", _native.Listener, _native.UdpSocket)
-Self = TypeVar("Self", bound="_Port[Any]")
 
-
-class _Port(Generic[Native]):
+class _Port[Native: (_native.Listener, _native.UdpSocket)]:
     def __init__(self, native: Native) -> None:
         self._native: Native | None = native
         self._operations: set[_native.Operation[Any]] = set()
@@ -28,13 +23,13 @@ class _Port(Generic[Native]):
         for operation in self._operations:
             operation.close()
 
-    def __enter__(self: Self) -> Self:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    async def _run(self, start: Callable[[Native], _native.Operation[T]]) -> T:
+    async def _run[T](self, start: Callable[[Native], _native.Operation[T]]) -> T:
         if self._native is None:
             raise ClosedError(f"port {self.port} is closed")
         operation = start(self._native)

@@ -1,16 +1,11 @@
 """The asyncio transport of a connection through the mesh. It needs no file descriptor, so it works with every event loop."""
 
-from __future__ import annotations
-
 import asyncio
-import sys
-from typing import TYPE_CHECKING, Any
+import ssl
+from typing import Any
 
 from . import _native
 from ._operation import run
-
-if TYPE_CHECKING:
-    import ssl
 
 # Bytes per write, and the default size of the buffer above which `drain` waits, as in asyncio's own transports.
 _CHUNK = 64 * 1024
@@ -33,11 +28,9 @@ class _ClientWriter(asyncio.StreamWriter):
 
     host: str
 
-    if sys.version_info >= (3, 11):
-
-        async def start_tls(self, sslcontext: ssl.SSLContext, *, server_hostname: str | None = None, **options: Any) -> None:
-            name = self.host if server_hostname is None else server_hostname
-            await super().start_tls(sslcontext, server_hostname=name, **options)
+    async def start_tls(self, sslcontext: ssl.SSLContext, *, server_hostname: str | None = None, **options: Any) -> None:
+        name = self.host if server_hostname is None else server_hostname
+        await super().start_tls(sslcontext, server_hostname=name, **options)
 
 
 def open_streams(stream: _native.Stream, flushes: Flushes, *, host: str | None) -> Streams:

@@ -15,7 +15,7 @@ SETTINGS = "dht.enabled = false\nlan.enabled = false\nport_mapping.enabled = fal
 
 
 async def run_python(program: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
-    # Python 3.12 warns of a fork in a process with threads.
+    # Python warns of a fork in a process with threads.
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, *arguments]
     return await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True, timeout=60))
 
@@ -111,7 +111,7 @@ class TwoNodes(unittest.IsolatedAsyncioTestCase):
         writer.close()
         remote_writer.close()
 
-    @unittest.skipIf(sys.version_info < (3, 11) or not shutil.which("openssl"), "it needs Python 3.11 and openssl")
+    @unittest.skipUnless(shutil.which("openssl"), "it needs openssl")
     async def test_tls_checks_the_dialled_name(self) -> None:
         server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         with tempfile.TemporaryDirectory() as folder:

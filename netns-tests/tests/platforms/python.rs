@@ -28,7 +28,7 @@ fn install(machine: &Machine, others: &[&str]) -> (String, String) {
         matches!(&wheels[..], [wheel] if wheel.to_string_lossy().contains("-abi3-")),
         "{wheels:?}"
     );
-    run(Command::new("/usr/bin/python3").args(["-m", "venv", &format!("{folder}/venv")]));
+    run(Command::new("python3.15").args(["-m", "venv", &format!("{folder}/venv")]));
     run(Command::new(&python)
         .args(["-m", "pip", "install"])
         .args(wheels)
