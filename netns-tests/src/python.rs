@@ -18,7 +18,7 @@ impl Python {
     /// The packages that docs/reference/api.md installs.
     pub const API: Self = Self {
         name: "python-api",
-        packages: "grpcio==1.86.1 grpcio-tools==1.86.0",
+        packages: "grpcio==1.86.1 grpcio-tools==1.86.1",
     };
 
     /// Returns an interpreter that has the packages. They are installed once per checkout.

@@ -20,7 +20,7 @@ function findAccount(_context, name) {
 
 async function main() {
   const [{ default: Provider }, jose] = await Promise.all([load("oidc-provider"), load("jose")]);
-  const [own, foreign] = await Promise.all([1, 2].map(() => jose.generateKeyPair("RS256")));
+  const [own, foreign] = await Promise.all([1, 2].map(() => jose.generateKeyPair("RS256", { extractable: true })));
   const key = await jose.exportJWK(own.privateKey);
   const kid = await jose.calculateJwkThumbprint(key);
 

@@ -98,7 +98,14 @@ fn a_descriptor_of_a_user_does_not_block_the_daemon() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fuse.py");
     let socket = a.state_dir().join("control.sock").display().to_string();
 
-    let user = a.start(&["unshare", "--mount", "python3", script, "/mnt", &socket]);
+    let user = a.start(&[
+        "unshare",
+        "--mount",
+        "/usr/bin/python3",
+        script,
+        "/mnt",
+        &socket,
+    ]);
     let sent = user.wait_stdout(DEADLINE, |text| text.find("sent"));
     assert!(sent.is_some(), "{}", user.stderr());
     assert_eq!(a.status()["node"]["id"], up.id);

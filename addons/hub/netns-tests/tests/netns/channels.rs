@@ -272,12 +272,7 @@ fn hubs<const N: usize>(machines: &[Machine; N]) -> [Hub<'_>; N] {
 }
 
 fn node(machine: &Machine, script: &str, options: &Value) -> Process {
-    machine.start(&[
-        "node",
-        "--experimental-websocket",
-        &bundle(machine, script),
-        &options.to_string(),
-    ])
+    machine.start(&["node", &bundle(machine, script), &options.to_string()])
 }
 
 fn page(machine: &Machine, script: &str, options: &Value) -> Process {

@@ -14,6 +14,6 @@ use netns_tests::Python;
 /// The packages that the programs in `clients/` need.
 const PYTHON: Python = Python {
     name: "python-nsm",
-    packages: "grpcio==1.86.1 grpcio-tools==1.86.0 cryptography==51.0.1 grpclib==0.4.9 \
-        PyJWT==2.15.1 regopy==1.5.2",
+    packages: "grpcio==1.86.1 grpcio-tools==1.86.1 cryptography==51.0.1 grpclib==0.4.9 \
+        PyJWT==2.16.0 regopy==1.5.2",
 };

@@ -205,7 +205,14 @@ fn a_descriptor_that_never_closes_does_not_stop_the_manager() {
     a.shell(&format!("chmod o+x {}", a.state_dir().display()));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../netns-tests/fuse.py");
     let socket = nsm.socket.to_string_lossy();
-    let user = a.start(&["unshare", "--mount", "python3", script, "/mnt", &socket]);
+    let user = a.start(&[
+        "unshare",
+        "--mount",
+        "/usr/bin/python3",
+        script,
+        "/mnt",
+        &socket,
+    ]);
     let held = user.wait_stdout(DEADLINE, |text| text.find("held"));
     assert!(held.is_some(), "{}", user.stderr());
     a.json(&["nsm", "status"]);
