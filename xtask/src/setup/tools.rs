@@ -2,14 +2,13 @@
 //! `target/tools`, without root.
 
 use std::ffi::OsString;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::process::{Failure, announce, cargo, checkout, plain_command, run, unusable};
 
-/// The Debian release that has Node.js and kubectl.
+/// The Debian release that has kubectl.
 const RELEASE: &str = "trixie";
 
 /// Runs the tests.
@@ -40,13 +39,25 @@ pub(crate) const LYCHEE: Tool = Tool {
     is_suitable: |version| version.starts_with(&[0, 23]),
     source: Source::Crate { version: "0.23.0" },
 };
-/// Runs the tests in a browser, and the JavaScript clients of the hub. Version 20.10 added
-/// WebSockets.
+/// Runs the tests in a browser, and the JavaScript clients of the hub.
 pub(crate) const NODE: Tool = Tool {
     name: "node",
     version_arguments: &["--version"],
-    is_suitable: |version| version >= [20, 10].as_slice() && is_installed("npm"),
-    source: Source::DebianNode,
+    is_suitable: |version| version >= [26].as_slice() && is_installed("npm"),
+    source: Source::Runtime {
+        package: "nodejs=26",
+        programs: &["node", "npm"],
+    },
+};
+/// Runs the tests of the Python package.
+pub(crate) const PYTHON: Tool = Tool {
+    name: "python3.15",
+    version_arguments: &["--version"],
+    is_suitable: |version| version.starts_with(&[3, 15]),
+    source: Source::Runtime {
+        package: "python=3.15",
+        programs: &["python3.15"],
+    },
 };
 
 /// Compiles C and links for other systems. `packaging/runtime.cdx.json` names the version of its
@@ -65,7 +76,7 @@ pub(crate) const ZIGBUILD: Tool = Tool {
     version_arguments: &["--version"],
     is_suitable: |version| version >= [0, 24].as_slice(),
     source: Source::Python {
-        requirement: "cargo-zigbuild==0.24.1",
+        requirement: "cargo-zigbuild==0.25.1",
     },
 };
 /// Builds the Python package.
@@ -121,8 +132,11 @@ pub(crate) enum Source {
     Python { requirement: &'static str },
     /// The package of the same name in [`RELEASE`].
     Debian,
-    /// Node.js and npm of [`RELEASE`] with all their libraries, behind the script `node.sh`.
-    DebianNode,
+    /// An interpreter of conda-forge, with the libraries that it depends on.
+    Runtime {
+        package: &'static str,
+        programs: &'static [&'static str],
+    },
 }
 
 impl Tool {
@@ -132,10 +146,7 @@ impl Tool {
     /// If it cannot be downloaded or built.
     pub(crate) fn provide(&self) -> Result<(), Failure> {
         let name = self.name;
-        // Only root can run our Node.js, so it cannot be asked for its version.
-        let is_unpacked =
-            matches!(self.source, Source::DebianNode) && folder().join("bin/node").exists();
-        if is_unpacked || self.version().is_some_and(|printed| self.accepts(&printed)) {
+        if self.version().is_some_and(|printed| self.accepts(&printed)) {
             return Ok(());
         }
         announce(&format!("installing {name} in target/tools"));
@@ -147,7 +158,7 @@ impl Tool {
             Source::Python { requirement } => from_pypi(name, requirement),
             Source::Debian => unpack(name, RELEASE, &["download", name])
                 .and_then(|tree| link(name, &tree.join("usr/bin").join(name))),
-            Source::DebianNode => unpack_node(),
+            Source::Runtime { package, programs } => runtime_from_conda(name, package, programs),
         };
         installed.map_err(|failure| {
             Failure::Failed(format!(
@@ -194,7 +205,7 @@ pub(crate) fn newest_tunnels() -> PathBuf {
 
     if run(script.arg(&own).arg(control)).is_err() {
         println!(
-            "Cannot build Tailscale, Nebula and wireguard-go, which needs Go 1.21 or later: \
+            "Cannot build Tailscale, Nebula and wireguard-go, which needs Go 1.27 or later: \
              comparing with those of an earlier build, or else the installed ones. The \
              wireguard-go of Debian 12 is four times slower."
         );
@@ -228,21 +239,23 @@ fn parse_version(text: &str) -> Option<Vec<u32>> {
 }
 
 fn from_conda(name: &str, package: &str, version: &str) -> Result<(), Failure> {
-    link(
-        name,
-        &conda_package(package, version)?.join("bin").join(name),
-    )
+    let folder = conda_environment(package, &["--no-deps", &format!("{package}={version}")])?;
+    link(name, &folder.join("bin").join(name))
 }
 
-/// Unpacks a package of conda-forge with micromamba, and returns its folder.
-pub(super) fn conda_package(name: &str, version: &str) -> Result<PathBuf, Failure> {
+fn runtime_from_conda(name: &str, package: &str, programs: &[&str]) -> Result<(), Failure> {
+    let bin = conda_environment(name, &[package])?.join("bin");
+    programs.iter().try_for_each(|it| link(it, &bin.join(it)))
+}
+
+/// Creates an environment with micromamba, and returns its folder.
+fn conda_environment(name: &str, arguments: &[&str]) -> Result<PathBuf, Failure> {
     let prefix = folder().join(name);
     let mut create = Command::new("micromamba");
     create.args([
         "create",
         "--quiet",
         "--yes",
-        "--no-deps",
         "--override-channels",
         "--channel=conda-forge",
     ]);
@@ -251,7 +264,7 @@ pub(super) fn conda_package(name: &str, version: &str) -> Result<PathBuf, Failur
         .arg(folder().join("conda"))
         .arg("--prefix")
         .arg(&prefix);
-    run(create.arg(format!("{name}={version}")).stdin(Stdio::null()))?;
+    run(create.args(arguments).stdin(Stdio::null()))?;
     Ok(prefix)
 }
 
@@ -280,22 +293,6 @@ fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {
     install.env("CARGO_PROFILE_DEV_DEBUG", "false");
     run(install.arg("--root").arg(&root))?;
     link(name, &root.join("bin").join(name))
-}
-
-fn unpack_node() -> Result<(), Failure> {
-    let download = [
-        "install",
-        "--download-only",
-        "--no-install-recommends",
-        "nodejs",
-        "npm",
-    ];
-    let script = unpack("nodejs", RELEASE, &download)?.with_file_name("node.sh");
-    fs::write(&script, include_str!("node.sh"))
-        .and_then(|()| fs::set_permissions(&script, Permissions::from_mode(0o755)))
-        .map_err(|error| unusable(&script, &error))?;
-    link("npm", &script)?;
-    link("node", &script)
 }
 
 /// Unpacks the packages that apt-get downloads with these arguments from a Debian suite. Returns
@@ -341,7 +338,7 @@ mod tests {
     fn accepts_only_suitable_versions() {
         assert!(NEXTEST.accepts("cargo-nextest 0.9.143 (60fa45f63 2026-08-04)"));
         assert!(!NEXTEST.accepts("cargo-nextest 0.9.99"));
-        assert!(!NODE.accepts("v18.20.4"));
+        assert!(!NODE.accepts("v24.9.0"));
         assert!(!DENY.accepts(""));
     }
 }

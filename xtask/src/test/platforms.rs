@@ -34,6 +34,8 @@ pub(super) fn run(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut 
 /// Builds the release with a new key. `HOPMESH_DIST_PROFILE` selects a cargo profile that builds
 /// faster.
 fn dist() -> Result<Command, Failure> {
+    // The tests install its wheel.
+    tools::PYTHON.provide()?;
     let key = target_directory()?.join("test-key.asc");
     process::run(Command::new(checkout().join("packaging/test-key.sh")).arg(&key))?;
     let profile = std::env::var("HOPMESH_DIST_PROFILE").unwrap_or_else(|_| "release".into());
