@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 360
     # The tests use Debian's packages, and create namespaces and TUN devices.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4

@@ -35,7 +35,6 @@ use std::io::{stderr, stdout};
 use std::process::ExitCode;
 
 /// Runs `hopmeshd` with the arguments and the standard streams of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let run = || command::run(std::env::args_os(), &mut stdout(), &mut stderr());
     ExitCode::from(platform::service::host(run))

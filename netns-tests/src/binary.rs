@@ -18,11 +18,10 @@ pub fn hopmesh() -> PathBuf {
         return named;
     }
     let own = std::env::current_exe().expect("Linux tells a process its own path");
-    // Our programs run from target/<profile>/deps/walk-0123 or target/<profile>/bench.
+    // Our programs run from target/<profile>, or from a folder below it.
     let found = own
         .ancestors()
         .skip(1)
-        .take(2)
         .map(|folder| folder.join("hopmesh"))
         .find(|path| path.is_file());
     found.unwrap_or_else(|| {

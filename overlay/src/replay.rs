@@ -44,7 +44,7 @@ impl ReplayWindow {
             std::cmp::Ordering::Equal if old & bit == 0 => Some(old | bit),
             std::cmp::Ordering::Equal | std::cmp::Ordering::Greater => None,
         };
-        word.fetch_update(Relaxed, Relaxed, mark).is_ok()
+        word.try_update(Relaxed, Relaxed, mark).is_ok()
     }
 }
 

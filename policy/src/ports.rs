@@ -99,7 +99,8 @@ impl Ports {
     }
 
     fn ranges(&self) -> impl Iterator<Item = Range<u32>> {
-        self.bounds.chunks_exact(2).map(|pair| pair[0]..pair[1])
+        let (pairs, _) = self.bounds.as_chunks();
+        pairs.iter().map(|&[start, end]| start..end)
     }
 
     /// One word for each protocol in the set.

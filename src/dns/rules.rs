@@ -41,6 +41,12 @@ pub(super) enum Found {
     Alias(Name),
 }
 
+/// The data of a TXT record. `None` if the text is too long for one.
+pub(super) fn text_data(text: &str) -> Option<RData> {
+    let strings = text.as_bytes().chunks(TXT_STRING_LENGTH_MAX);
+    TXT::try_new(strings).ok().map(RData::TXT)
+}
+
 impl Rules {
     /// Adds a record. Returns `false` if a name is too long below `zone`.
     pub(crate) fn add_record(&mut self, name: &DomainName, value: &Value, zone: &str) -> bool {
@@ -50,9 +56,7 @@ impl Rules {
             Value::Cname(target) => {
                 parse(&target.full(zone)).map(|target| RData::CNAME(CNAME(target)))
             }
-            Value::Txt(text) => Some(RData::TXT(TXT::from_bytes(
-                text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect(),
-            ))),
+            Value::Txt(text) => text_data(text),
         };
         let Some((name, data)) = parse(&name.full(zone)).zip(data) else {
             return false;

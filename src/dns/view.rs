@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use hickory_proto::op::Query;
-use hickory_proto::rr::rdata::{CNAME, PTR, SRV, TXT};
+use hickory_proto::rr::rdata::{CNAME, PTR, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
-use super::limits::{REPLICA_TTL_S, TXT_STRING_LENGTH_MAX};
-use super::rules::{Found, parse};
+use super::limits::REPLICA_TTL_S;
+use super::rules::{Found, parse, text_data};
 
 /// The domain of the names, which the internet does not have (RFC 6762). Only pointers lie outside
 /// it, so a program cannot redirect other names.
@@ -69,9 +69,7 @@ impl DnsView {
             ViewData::Alias(target) => RData::CNAME(CNAME(parse(target)?)),
             ViewData::Pointer(target) => RData::PTR(PTR(parse(target)?)),
             ViewData::Server(target, port) => RData::SRV(SRV::new(0, 1, *port, parse(target)?)),
-            ViewData::Text(text) => RData::TXT(TXT::from_bytes(
-                text.as_bytes().chunks(TXT_STRING_LENGTH_MAX).collect(),
-            )),
+            ViewData::Text(text) => text_data(text)?,
         };
         self.records.entry(name).or_default().push(data);
         Some(())

@@ -77,7 +77,6 @@ impl Member {
     ///
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
-    #[must_use]
     pub fn start(self) -> LocalBoxFuture<'static, Result<Driver, CallError>> {
         // The body of an `async fn` is compiled in the caller's crate, and the workers with it.
         // The box keeps the packet path in this crate, which is optimised for it.

@@ -6,6 +6,13 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
+/// One target of each system that we build for. On WebAssembly, `getrandom` can lead to tokio.
+const SYSTEMS: [&str; 3] = [
+    "x86_64-unknown-linux-gnu",
+    "x86_64-pc-windows-gnu",
+    "aarch64-apple-darwin",
+];
+
 /// A package.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Package {
@@ -29,6 +36,7 @@ impl Graph {
             let mut cargo = Command::new(env!("CARGO"));
             cargo
                 .args(["metadata", "--format-version", "1", "--locked"])
+                .args(SYSTEMS.map(|it| format!("--filter-platform={it}")))
                 .current_dir(crate::root());
             let told = cargo
                 .output()

@@ -23,14 +23,13 @@ struct Example {
 
 impl Example {
     fn start(name: &str, arguments: &[&str], invite: &str) -> Self {
-        // This test is target/PROFILE/deps/embedding-HASH, where `nobody` may have no access.
+        // This test runs below target/PROFILE, where `nobody` may have no access.
         let built = std::env::current_exe()
             .unwrap()
             .ancestors()
-            .nth(2)
-            .unwrap()
-            .join("examples")
-            .join(name);
+            .map(|folder| folder.join("examples").join(name))
+            .find(|path| path.is_file())
+            .expect("run `cargo build --examples` first");
         let folder = tempfile::tempdir().unwrap();
         fs::set_permissions(&folder, Permissions::from_mode(0o755)).unwrap();
         let program = folder.path().join(name);
@@ -41,7 +40,7 @@ impl Example {
             .status()
             .unwrap()
             .success();
-        assert!(is_copied, "run `cargo build --examples` first");
+        assert!(is_copied);
 
         let mut command = Command::new(program);
         command

@@ -112,10 +112,6 @@ impl Clients {
     }
 
     /// Serves a connection to the WebSocket port.
-    #[expect(
-        clippy::result_large_err,
-        reason = "the library defines the result of the callback"
-    )]
     pub(crate) async fn accept_websocket(&self, stream: TcpStream) {
         let Some((subject, _permit)) = self.admit(&stream).await else {
             return;

@@ -26,7 +26,7 @@ pub(crate) struct Index {
     pub(super) offices: BTreeMap<NodeId, Vec<Position>>,
     /// The entries about each machine, and all machines that were inherited. Most have only an
     /// admission, and perhaps a revocation.
-    pub(super) machines: NumberedMap<NodeId, SmallVec<[Position; 2]>>,
+    pub(super) machines: NumberedMap<NodeId, SmallVec<Position, 2>>,
     /// The machines to which an admission gives these keys, which are not their first ones.
     pub(crate) successors: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// The invites with valid terms.

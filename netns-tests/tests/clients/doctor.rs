@@ -255,11 +255,11 @@ fn a_bug_report_contains_no_key_and_no_invite() {
 /// Base64 of complete groups of three bytes.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let group = |group: &[u8]| {
+    let group = |group: &[u8; 3]| {
         let all = group
             .iter()
             .fold(0_usize, |all, byte| all << 8 | usize::from(*byte));
         [18, 12, 6, 0].map(|shift| char::from(DIGITS[all >> shift & 63]))
     };
-    bytes.chunks_exact(3).flat_map(group).collect()
+    bytes.as_chunks().0.iter().flat_map(group).collect()
 }

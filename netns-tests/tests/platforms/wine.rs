@@ -228,11 +228,14 @@ fn the_ca_is_trusted_only_for_servers() {
 fn the_unit_tests_for_windows_pass() {
     let lab = Lab::new();
     let windows = Wine::boot(lab.machine("windows"));
-    let files = Path::new(BUILT)
-        .join("deps")
-        .read_dir()
+    let builds = Path::new(BUILT).join("build/hopmesh-platform").read_dir();
+    let outputs = builds
         .unwrap()
-        .map(|entry| entry.unwrap());
+        .map(|build| build.unwrap().path().join("out"));
+    let files = outputs
+        .flat_map(|folder| folder.read_dir())
+        .flatten()
+        .flatten();
     let is_test = |name: &str| name.starts_with("platform-") && name.ends_with(".exe");
     let tests = files.filter(|file| is_test(&file.file_name().to_string_lossy()));
     let latest = tests.max_by_key(|file| file.metadata().unwrap().modified().unwrap());

@@ -158,7 +158,7 @@ impl FamilySocket {
 
     /// Receives one batch. Returns the number of segment batches, or 0 if the socket is empty.
     pub(crate) fn receive_batch(&self, buffers: &mut ReceiveBuffers) -> io::Result<usize> {
-        let mut parts = buffers.bytes.chunks_exact_mut(RECEIVE_SIZE);
+        let mut parts = buffers.bytes.as_chunks_mut::<RECEIVE_SIZE>().0.iter_mut();
         let mut slices: [_; SEGMENT_BATCHES_MAX] = std::array::from_fn(|_| {
             IoSliceMut::new(parts.next().expect("SEGMENT_BATCHES_MAX buffers were made"))
         });

@@ -93,7 +93,7 @@ impl FlowTable {
             .into_iter()
             .flat_map(|all| &all.0)
         {
-            let _oldest = entry.fetch_update(Relaxed, Relaxed, |value| {
+            let _oldest = entry.try_update(Relaxed, Relaxed, |value| {
                 (value & AGE < AGE - 1).then(|| value + 1)
             });
         }

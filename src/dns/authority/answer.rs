@@ -361,5 +361,6 @@ fn text(instance: &Instance) -> RData {
         // A TXT record has at least one string, which may be empty.
         strings.push(String::new());
     }
-    RData::TXT(TXT::new(strings))
+    let data = TXT::try_new(strings.iter().map(String::as_bytes));
+    RData::TXT(data.expect("the strings are within both limits"))
 }

@@ -2,11 +2,6 @@
 //!
 //! Needs root. Each test runs in a thread with separate namespaces, so it does not affect the host.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "in a test, a panic that names the line is what is wanted"
-)]
-
 mod interfaces;
 mod multicast;
 mod namespace;

@@ -1,8 +1,6 @@
 //! An idle node seldom wakes, spends little on peers that are off, and still finds them at once
 //! when they return. `--nocapture` prints the figures.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use overlay::PeerState;
 use sim::nat::Kind;
 use sim::{Activity, World, any_member};

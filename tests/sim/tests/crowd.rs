@@ -1,7 +1,5 @@
 //! Thousands of whole nodes on a realistic internet: the parts that private and open networks share.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use sim::nat::Kind;
 use sim::{Conditions, Family, World};
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! The memory that a Node needs for each member.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use std::alloc::System;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Networks that are just large enough for lighthouses. Most members are off.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 mod election;
 
 use overlay::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};

@@ -1,7 +1,5 @@
 //! Networks of many machines.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 mod live;
 
 use overlay::{InviteRequest, Node};

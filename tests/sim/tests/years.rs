@@ -3,8 +3,6 @@
 //! An admin and a member run from the first day to the last. To save the time of the test, they sleep
 //! between the changes, and most newcomers are switched off as soon as they have joined.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use std::time::{Duration, Instant};
 
 use ledger::Ledger;

@@ -7,10 +7,11 @@ use std::fs::{self, File};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use futures_util::TryStreamExt;
+use futures_util::{FutureExt, TryStreamExt};
 use rtnetlink::packet_route::address::AddressHeaderFlags;
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
-use rtnetlink::{Handle, LinkUnspec};
+use rtnetlink::packet_route::neighbour::NeighbourState;
+use rtnetlink::{Handle, LinkUnspec, NeighbourMessageBuilder};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::task::JoinSet;
 use tun_rs::{DeviceBuilder, Layer};
@@ -33,7 +34,7 @@ pub async fn replace(namespace: File, plan: &Plan) -> Result<OwnedFd> {
     let mut tasks = JoinSet::new();
     let there = inside(&namespace, || connect(&mut tasks))?;
     if let Some(old) = index(&there, &plan.name).await {
-        let _already_gone = there.link().del(old).execute().await;
+        let _already_gone = there.link().del_ifindex(old).execute().await;
     }
     create(&namespace.into(), plan).await
 }
@@ -101,7 +102,7 @@ pub(crate) async fn create(namespace: &OwnedFd, plan: &Plan) -> Result<OwnedFd> 
     if bridge.is_some() && mac.is_none() {
         mac.insert(device.mac_address()?)[0] = PORT_MAC_START;
     }
-    let moved = LinkUnspec::new_with_index(device.if_index()?)
+    let moved = LinkUnspec::new_with_ifindex(device.if_index()?)
         .setns_by_fd(namespace.as_raw_fd())
         .name(name);
     connect(&mut tasks)?
@@ -142,7 +143,9 @@ async fn configure(netlink: &Handle, plan: &Plan, bridge: Option<u32>) -> Result
     let device = index(netlink, &plan.name)
         .await
         .context("it has disappeared")?;
-    let mut link = LinkUnspec::new_with_index(device).mtu(plan.mtu.into()).up();
+    let mut link = LinkUnspec::new_with_ifindex(device)
+        .mtu(plan.mtu.into())
+        .up();
     if let Some(mac) = plan.mac.filter(|_| plan.is_ethernet) {
         link = link.address(mac.into());
     }
@@ -151,23 +154,26 @@ async fn configure(netlink: &Handle, plan: &Plan, bridge: Option<u32>) -> Result
     }
     netlink.link().set(link.build()).execute().await?;
     for address in &plan.addresses {
-        let mut request = netlink
-            .address()
-            .add(device, address.addr(), address.prefix_len())
-            .replace();
+        let mut request =
+            netlink
+                .address()
+                .replace_ip(device, address.addr(), address.prefix_len());
         // Duplicate address detection would delay the first packet by a second.
-        request.message_mut().header.flags |= AddressHeaderFlags::Nodad;
+        request.message_mut().header.flags |= AddressHeaderFlags::NoDad;
         request
             .execute()
             .await
             .with_context(|| format!("address {address}"))?;
     }
     for (address, mac) in plan.neighbours.iter().filter(|_| plan.is_ethernet) {
-        netlink
-            .neighbours()
-            .add(device, *address)
+        let neighbour = NeighbourMessageBuilder::new()
+            .ifindex(device)
+            .destination(*address)
             .link_layer_address(mac)
-            .replace()
+            .state(NeighbourState::Permanent);
+        netlink
+            .neighbour()
+            .replace(neighbour.build())
             .execute()
             .await?;
     }
@@ -192,7 +198,7 @@ pub fn inside<T: Send>(namespace: &File, work: impl FnOnce() -> Result<T> + Send
 
 fn connect(tasks: &mut JoinSet<()>) -> Result<Handle> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
-    tasks.spawn(connection);
+    tasks.spawn(connection.map(drop));
     Ok(handle)
 }
 
@@ -214,7 +220,7 @@ async fn bridge_index(netlink: &Handle, name: &str) -> Option<u32> {
 async fn find(netlink: &Handle, name: &str) -> Option<LinkMessage> {
     netlink
         .link()
-        .get()
+        .dump()
         .match_name(name.to_owned())
         .execute()
         .try_next()

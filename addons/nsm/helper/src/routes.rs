@@ -11,7 +11,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
-use rtnetlink::{Handle, IpVersion, RouteMessageBuilder};
+use rtnetlink::{Handle, RouteMessageBuilder, RuleMessageBuilder};
 
 use crate::limits::{OLD_RULES_MAX, RULES_MAX};
 use crate::{Plan, Route, Rule};
@@ -41,8 +41,8 @@ pub(crate) async fn add(netlink: &Handle, device: u32, plan: &Plan) -> Result<()
 
 /// Removes our rules for devices that no longer exist.
 pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
-    for family in [IpVersion::V4, IpVersion::V6] {
-        let all = netlink.rule().get(family).execute();
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let all = netlink.rule().dump().match_family(family).execute();
         let ours =
             all.try_filter_map(|rule| ready(Ok(device_of(&rule).map(|device| (device, rule)))));
         // A disabled address family has no rules.
@@ -54,8 +54,8 @@ pub(crate) async fn remove_rules(netlink: &Handle) -> Result<()> {
         for (device, rule) in rules {
             if netlink
                 .link()
-                .get()
-                .match_index(device)
+                .dump()
+                .match_ifindex(device)
                 .execute()
                 .try_next()
                 .await
@@ -105,10 +105,10 @@ async fn add_routes(
         {
             continue;
         }
-        let route = RouteMessageBuilder::<IpAddr>::new()
-            .destination_prefix(prefix.network(), prefix.prefix_len())?;
+        let route = RouteMessageBuilder::<IpAddr>::new_static()
+            .destination_prefix(prefix.network(), prefix.prefix_len());
         let route = match via.filter(|_| plan.is_ethernet) {
-            Some(via) => route.gateway(via)?.onlink(),
+            Some(via) => route.gateway(via).onlink(),
             None => route.scope(RouteScope::Link),
         };
         let route = route
@@ -126,23 +126,13 @@ async fn add_routes(
 }
 
 async fn add_rule(netlink: &Handle, table: u32, rule: &Rule) -> Result<()> {
-    let mut request = netlink
-        .rule()
-        .add()
+    let mut message = RuleMessageBuilder::<IpAddr>::new()
+        .source_prefix(rule.from.network(), rule.from.prefix_len())
         .table_id(table)
         .priority(PRIORITY)
-        .action(RuleAction::ToTable);
-    let message = request.message_mut();
-    let range = |(start, end)| RulePortRange { start, end };
-    message.header.family = if rule.from.addr().is_ipv4() {
-        AddressFamily::Inet
-    } else {
-        AddressFamily::Inet6
-    };
-    message.header.src_len = rule.from.prefix_len();
-    message
-        .attributes
-        .push(RuleAttribute::Source(rule.from.network()));
+        .action(RuleAction::ToTable)
+        .build();
+    let range = |(start, end)| RulePortRange::new(start, end);
     message.attributes.extend(
         rule.protocol
             .map(|protocol| RuleAttribute::IpProtocol(protocol.into())),
@@ -157,7 +147,7 @@ async fn add_rule(netlink: &Handle, table: u32, rule: &Rule) -> Result<()> {
             .map(range)
             .map(RuleAttribute::DestinationPortRange),
     );
-    Ok(request.execute().await?)
+    Ok(netlink.rule().add(message).execute().await?)
 }
 
 #[cfg(test)]

@@ -183,7 +183,7 @@ impl Membership {
                 let claims = Some(chain.claims())
                     .filter(|it| it.noise_key == noise_key && it.roles.is_public())?;
                 // A revoked admin can still sign credentials, so they prove no former membership.
-                let former = Some(claims).filter(|_| self.members.is_admin(&chain.guarantor()));
+                let former = self.members.is_admin(&chain.guarantor()).then_some(claims);
                 let address = former.map(|it| it.ipv4.addr());
                 Some(Verified {
                     applicant: Applicant {

@@ -102,13 +102,13 @@ fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
 #[test]
 fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
-    for at in 0..MACHINES {
-        let held = lab.machines[at].node.status().held();
+    for (at, machine) in lab.machines.iter().enumerate() {
+        let held = machine.node.status().held();
         assert!(
             held.sharded <= MAX && held.shards >= 2 && held.is_complete,
             "{held:?}"
         );
-        let zone = lab.machines[at].node.naming().zone();
+        let zone = machine.node.naming().zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
         assert!(
             (0..EACH).all(|n| zone.services.contains_key(&name(at, n))),
@@ -282,9 +282,9 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     }
     // Tombstones live an hour, and are remembered for another.
     lab.run(3 * 3600 * SECOND);
-    for at in 0..MACHINES {
-        let held = lab.machines[at].node.status().held();
-        let zone = lab.machines[at].node.naming().zone();
+    for (at, machine) in lab.machines.iter().enumerate() {
+        let held = machine.node.status().held();
+        let zone = machine.node.naming().zone();
         assert_eq!(
             (held.shards, held.is_complete, zone.services.len()),
             (1, true, MACHINES),

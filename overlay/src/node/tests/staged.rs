@@ -90,7 +90,7 @@ fn the_oldest_staged_packet_is_dropped_at_the_limit() {
     for n in 0..STAGED_PACKETS_MAX as u8 + 2 {
         lab.send(0, 1, &[n]);
     }
-    let refused: Vec<_> = lab.machines[0].unreachable.drain(..).collect();
+    let refused = std::mem::take(&mut lab.machines[0].unreachable);
     assert_eq!(
         refused
             .iter()

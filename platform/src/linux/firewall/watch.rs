@@ -187,7 +187,7 @@ async fn next(changes: &mut Option<Changes>) -> io::Result<()> {
 
 async fn egress(needs: &Needs) -> io::Result<Egress> {
     let netlink = Netlink::open()?;
-    let links = netlink.working_links(&needs.interface).await?;
+    let links = netlink.working_links(&needs.interface)?;
     let mut egress = Egress::default();
 
     for family in Family::ALL {

@@ -36,7 +36,7 @@ impl Netlink {
     ) -> io::Result<bool> {
         let index = self.index(interface).await?;
         self.keep_link_local_off(index).await;
-        let link = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
+        let link = LinkUnspec::new_with_ifindex(index).mtu(mtu).up().build();
         self.set_link(
             link,
             &format!("setting MTU {mtu} of {interface} and bringing it up"),
@@ -54,15 +54,14 @@ impl Netlink {
         let link = self.link(interface).await?.header;
         let is_up = link.flags.contains(LinkFlags::Up);
         if !is_up {
-            let up = LinkUnspec::new_with_index(link.index).up().build();
+            let up = LinkUnspec::new_with_ifindex(link.index).up().build();
             self.set_link(up, &format!("bringing {interface} up"))
                 .await?;
         }
 
         let mut missing = addresses.to_vec();
         for present in self
-            .dump_addresses()
-            .await?
+            .dump_addresses()?
             .iter()
             .filter(|it| it.header.index == link.index)
         {
@@ -85,7 +84,7 @@ impl Netlink {
 
     /// Sets the MTU of `interface`, in bytes.
     pub async fn set_mtu(&self, interface: &str, mtu: u32) -> io::Result<()> {
-        let link = LinkUnspec::new_with_index(self.index(interface).await?)
+        let link = LinkUnspec::new_with_ifindex(self.index(interface).await?)
             .mtu(mtu)
             .build();
         self.set_link(link, &format!("setting MTU {mtu} of {interface}"))
@@ -106,7 +105,7 @@ impl Netlink {
         // route.
         self.add_addresses(index, addresses).await?;
 
-        for message in self.dump_addresses().await? {
+        for message in self.dump_addresses()? {
             let Some(old) = address_of(&message).filter(|it| !addresses.contains(it)) else {
                 continue;
             };
@@ -136,7 +135,7 @@ impl Netlink {
     async fn keep_link_local_off(&self, index: u32) {
         let none = vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)];
         let spec = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(none)]);
-        let link = LinkUnspec::new_with_index(index).append_extra_attribute(spec);
+        let link = LinkUnspec::new_with_ifindex(index).append_attribute(spec);
         if let Err(error) = self.handle.link().set(link.build()).execute().await {
             tracing::debug!("cannot disable IPv6 link-local addresses: {error}");
         }
@@ -146,14 +145,13 @@ impl Netlink {
     async fn add_addresses(&self, index: u32, addresses: &[IpNet]) -> io::Result<bool> {
         let mut ipv6 = true;
         for prefix in addresses {
-            let mut request = self
-                .handle
-                .address()
-                .add(index, prefix.addr(), prefix.prefix_len())
-                .replace();
+            let mut request =
+                self.handle
+                    .address()
+                    .replace_ip(index, prefix.addr(), prefix.prefix_len());
             // Node addresses are unique, and duplicate address detection would block them for a
             // second.
-            let flags = AddressFlags::Noprefixroute | AddressFlags::Nodad;
+            let flags = AddressFlags::NoPrefixRoute | AddressFlags::NoDad;
             request
                 .message_mut()
                 .attributes

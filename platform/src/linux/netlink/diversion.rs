@@ -227,9 +227,8 @@ impl Netlink {
     /// Returns whether the route was added. It is not if it exists already, or if the machine does
     /// not have the address family.
     async fn add_route(&self, interface: u32, (action, table, prefix): Entry) -> io::Result<bool> {
-        let builder = RouteMessageBuilder::<IpAddr>::new()
+        let builder = RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(prefix.network(), prefix.prefix_len())
-            .map_err(io::Error::other)?
             .table_id(table);
 
         let scope = if prefix.addr().is_ipv4() {

@@ -21,8 +21,8 @@ pub(in crate::linux) struct WorkingLinks {
 
 impl Netlink {
     /// Lists the interfaces that have a carrier, except for `mesh`.
-    pub(in crate::linux) async fn working_links(&self, mesh: &str) -> io::Result<WorkingLinks> {
-        let links = self.dump_links().await?;
+    pub(in crate::linux) fn working_links(&self, mesh: &str) -> io::Result<WorkingLinks> {
+        let links = self.dump_links()?;
         let working = links
             .iter()
             .filter(|link| link.header.flags.contains(LinkFlags::LowerUp));
@@ -30,7 +30,7 @@ impl Netlink {
             .filter_map(|link| Some((link.header.index, name_of(link)?.to_owned())))
             .collect();
         names.retain(|_, name| name != mesh);
-        let addresses = self.dump_addresses().await?;
+        let addresses = self.dump_addresses()?;
         let addresses = addresses
             .iter()
             .filter_map(|it| Some((address_of(it)?, it.header.index)))
@@ -72,8 +72,13 @@ impl Netlink {
     async fn output_to(&self, host: IpAddr, mark: u32) -> io::Result<Option<u32>> {
         let request = RouteMessageBuilder::<IpAddr>::new().mark(mark);
         let request = request.destination_prefix(host, IpNet::from(host).prefix_len());
-        let request = request.map_err(io::Error::other)?.build();
-        match self.handle.route().get(request).execute().try_next().await {
+        let request = self.handle.route().lookup(request.build());
+        match request
+            .map_err(io::Error::other)?
+            .execute()
+            .try_next()
+            .await
+        {
             Ok(route) => Ok(route.as_ref().and_then(output_of)),
             // Each kind of route that rejects packets has its own error number.
             Err(error) if errno(&error).is_some() => Ok(None),

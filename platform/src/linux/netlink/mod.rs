@@ -3,16 +3,23 @@
 //! A [`Netlink`] works in the network namespace of the thread that opened it. The text of an error
 //! names the failed action.
 
-/// The value of a message's first attribute of this kind.
-macro_rules! attribute {
-    ($message:expr, $kind:path) => {
-        $message.attributes.iter().find_map(|it| {
+/// A function that returns the value of one variant of an enum, and `None` for all others.
+macro_rules! variant {
+    ($kind:path) => {
+        |it| {
             if let $kind(value) = it {
                 Some(value)
             } else {
                 None
             }
-        })
+        }
+    };
+}
+
+/// The value of a message's first attribute of this kind.
+macro_rules! attribute {
+    ($message:expr, $kind:path) => {
+        $message.attributes.iter().find_map(variant!($kind))
     };
 }
 
@@ -33,12 +40,14 @@ use std::sync::{Mutex, PoisonError};
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
+use rtnetlink::packet_core::NLM_F_DUMP;
+use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteFlags, RouteMessage};
 use rtnetlink::{Handle, RouteMessageBuilder};
 use rustix::io::Errno;
-use tokio::task::JoinHandle;
+use tokio::task::AbortHandle;
 
 use crate::underlay::is_choosable;
 
@@ -51,8 +60,8 @@ pub use underlay::open_underlay;
 #[derive(Debug)]
 pub struct Netlink {
     handle: Handle,
-    connection: JoinHandle<()>,
-    /// The socket for listing routes. It serves one request at a time.
+    connection: AbortHandle,
+    /// The socket for listing links, addresses and routes. It serves one request at a time.
     dumps: Mutex<OwnedFd>,
 }
 
@@ -63,7 +72,7 @@ impl Netlink {
         let dumps = route_dump::open().map_err(unavailable)?;
         Ok(Self {
             handle,
-            connection: tokio::spawn(connection),
+            connection: tokio::spawn(connection).abort_handle(),
             dumps: Mutex::new(dumps),
         })
     }
@@ -82,7 +91,7 @@ impl Netlink {
         match self
             .handle
             .link()
-            .get()
+            .dump()
             .match_name(interface)
             .execute()
             .try_next()
@@ -107,14 +116,32 @@ impl Netlink {
             .map_err(|error| failure(action, &error))
     }
 
-    async fn dump_links(&self) -> io::Result<Vec<LinkMessage>> {
-        let links = self.handle.link().get().execute().try_collect().await;
-        links.map_err(|error| failure("listing the interfaces", &error))
+    fn dump_links(&self) -> io::Result<Vec<LinkMessage>> {
+        let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
+        let links = self.dump(request, "listing the interfaces")?.into_iter();
+        Ok(links
+            .filter_map(variant!(RouteNetlinkMessage::NewLink))
+            .collect())
     }
 
-    async fn dump_addresses(&self) -> io::Result<Vec<AddressMessage>> {
-        let addresses = self.handle.address().get().execute().try_collect().await;
-        addresses.map_err(|error| failure("listing the addresses", &error))
+    fn dump_addresses(&self) -> io::Result<Vec<AddressMessage>> {
+        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        let addresses = self.dump(request, "listing the addresses")?.into_iter();
+        Ok(addresses
+            .filter_map(variant!(RouteNetlinkMessage::NewAddress))
+            .collect())
+    }
+
+    /// Also returns a list that has changed while it was read, which [`Handle`] would refuse. That
+    /// is common beside containers, and the kernel announces the change anyway.
+    fn dump(
+        &self,
+        request: RouteNetlinkMessage,
+        action: &str,
+    ) -> io::Result<Vec<RouteNetlinkMessage>> {
+        let socket = self.dumps.lock().unwrap_or_else(PoisonError::into_inner);
+        route_dump::exchange(&socket, request, NLM_F_DUMP)
+            .map_err(|error| io::Error::other(format!("{action} failed: {error}")))
     }
 
     /// Omits the routes that the kernel has derived from others, after a redirect or for a host
@@ -151,7 +178,7 @@ fn name_of(link: &LinkMessage) -> Option<&str> {
 }
 
 fn has_neighbours(link: &LinkMessage) -> bool {
-    let unwanted = LinkFlags::Loopback | LinkFlags::Pointopoint | LinkFlags::Noarp;
+    let unwanted = LinkFlags::Loopback | LinkFlags::PointToPoint | LinkFlags::NoArp;
     !link.header.flags.intersects(unwanted) && !is_tun(link)
 }
 
@@ -206,7 +233,7 @@ fn errno(error: &rtnetlink::Error) -> Option<Errno> {
     let rtnetlink::Error::NetlinkError(message) = error else {
         return None;
     };
-    Some(Errno::from_raw_os_error(message.raw_code().abs()))
+    Some(Errno::from_raw_os_error(message.code.abs()))
 }
 
 /// Whether the kernel does not support the address family.

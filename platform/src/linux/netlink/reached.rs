@@ -38,14 +38,14 @@ impl Netlink {
             .to_owned(),
         );
         let link =
-            LinkUnspec::new_with_index(self.index(interface).await?).append_extra_attribute(alias);
+            LinkUnspec::new_with_ifindex(self.index(interface).await?).append_attribute(alias);
         self.set_link(link.build(), &format!("setting the alias of {interface}"))
             .await
     }
 
     /// The networks of [`Underlay::reached_beside`].
     pub(super) async fn networks_beside(&self, interface: &str) -> io::Result<Reached> {
-        let links = self.dump_links().await?;
+        let links = self.dump_links()?;
         let own = links.iter().find(|link| name_of(link) == Some(interface));
         let role_of = |index: Option<u32>| {
             let link = links.iter().find(|link| Some(link.header.index) == index);
@@ -63,7 +63,7 @@ impl Netlink {
             }
         }
 
-        let addresses = self.dump_addresses().await?;
+        let addresses = self.dump_addresses()?;
         reached.bridges = bridges(&links, &addresses, &routes);
         for message in &addresses {
             if let Some(own) = address_of(message) {

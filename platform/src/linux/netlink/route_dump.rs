@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
-use rtnetlink::packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_core::{Emitable, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::route::{RouteHeader, RouteMessage};
 use rustix::net::{
@@ -106,17 +106,10 @@ pub(super) fn open() -> io::Result<OwnedFd> {
 
 /// Lists the routes of the request's address family.
 pub(super) fn dump(socket: &OwnedFd, request: RouteMessage) -> io::Result<Vec<RouteMessage>> {
-    let route = |reply| {
-        if let RouteNetlinkMessage::NewRoute(route) = reply {
-            Some(route)
-        } else {
-            None
-        }
-    };
     Ok(
         exchange(socket, RouteNetlinkMessage::GetRoute(request), NLM_F_DUMP)?
             .into_iter()
-            .filter_map(route)
+            .filter_map(variant!(RouteNetlinkMessage::NewRoute))
             .collect(),
     )
 }
@@ -131,14 +124,14 @@ pub(super) fn exchange(
     let is_dump = flags & NLM_F_DUMP != 0;
     let mut request = NetlinkMessage::from(request);
     request.header.flags = NLM_F_REQUEST | flags;
-    request.finalize();
+    let mut bytes = vec![];
+    request.emit(&mut bytes).map_err(io::Error::other)?;
 
     let mut buffer = vec![0; DATAGRAM_LENGTH_MAX];
     let mut replies = vec![];
     // An earlier dump may have failed halfway.
     while recv(socket, &mut buffer[..], RecvFlags::DONTWAIT).is_ok() {}
-    request.serialize(&mut buffer[..request.buffer_len()]);
-    send(socket, &buffer[..request.buffer_len()], SendFlags::empty())?;
+    send(socket, &bytes, SendFlags::empty())?;
 
     loop {
         let (length, _) = recv(socket, &mut buffer[..], RecvFlags::DONTWAIT)?;
@@ -175,17 +168,16 @@ mod tests {
     #[test]
     fn route_changes_of_other_programs_are_ignored() {
         let notice = |prefix: (Ipv4Addr, u8), router: Option<Ipv4Addr>| {
-            let builder =
-                RouteMessageBuilder::<IpAddr>::new().destination_prefix(prefix.0.into(), prefix.1);
-            let builder = builder.unwrap().output_interface(2);
+            let builder = RouteMessageBuilder::<IpAddr>::new_static()
+                .destination_prefix(prefix.0.into(), prefix.1);
+            let builder = builder.output_interface(2);
             let route = match router {
-                Some(router) => builder.gateway(router.into()).unwrap().build(),
+                Some(router) => builder.gateway(router.into()).build(),
                 None => builder.build(),
             };
-            let mut message = NetlinkMessage::from(RouteNetlinkMessage::NewRoute(route));
-            message.finalize();
-            let mut bytes = vec![0; message.buffer_len()];
-            message.serialize(&mut bytes);
+            let message = NetlinkMessage::from(RouteNetlinkMessage::NewRoute(route));
+            let mut bytes = vec![];
+            message.emit(&mut bytes).unwrap();
             bytes
         };
         let net = Ipv4Addr::new(198, 18, 7, 0);

@@ -12,7 +12,6 @@ use std::io;
 use std::net::IpAddr;
 
 use futures_util::TryStreamExt;
-use rtnetlink::IpVersion;
 use rtnetlink::packet_route::rule::{
     RuleAction, RuleAttribute, RuleFlags, RuleMessage, RulePortRange,
 };
@@ -113,15 +112,11 @@ impl Netlink {
     }
 
     async fn dump_rules(&self, family: AddressFamily) -> io::Result<Vec<RuleMessage>> {
-        let version = if family == AddressFamily::Inet {
-            IpVersion::V4
-        } else {
-            IpVersion::V6
-        };
         let mut all: Vec<RuleMessage> = match self
             .handle
             .rule()
-            .get(version)
+            .dump()
+            .match_family(family)
             .execute()
             .try_collect()
             .await
@@ -145,9 +140,7 @@ impl Netlink {
     ) -> io::Result<bool> {
         rule.header.family = family;
         rule.attributes.push(RuleAttribute::Table(table));
-        let mut request = self.handle.rule().add();
-        *request.message_mut() = rule;
-        match request.execute().await {
+        match self.handle.rule().add(rule).execute().await {
             Ok(()) => Ok(true),
             Err(error) if errno(&error) == Some(Errno::EXIST) => Ok(false),
             Err(error) if family == AddressFamily::Inet6 && is_family_off(errno(&error)) => {
@@ -161,10 +154,7 @@ impl Netlink {
 /// The rules of a kill switch. Like its nftables rules, they pass DHCP, and reject DNS even for
 /// local networks.
 pub(super) fn blocking_rules(all: &[RuleMessage], mark: u32) -> Vec<RuleMessage> {
-    let only = |port| RulePortRange {
-        start: port,
-        end: port,
-    };
+    let only = |port| RulePortRange::new(port, port);
     let dhcp = [
         RuleAttribute::SourcePortRange(only(DHCP_CLIENT)),
         RuleAttribute::DestinationPortRange(only(DHCP_SERVER)),

@@ -14,7 +14,8 @@ use rtnetlink::packet_core::NLM_F_DUMP;
 use rtnetlink::packet_route::RouteNetlinkMessage;
 use rtnetlink::packet_route::address::AddressMessage;
 use rtnetlink::packet_route::route::{
-    RouteAttribute, RouteFlags, RouteMessage, RouteType, RouteVia,
+    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteNextHop, RouteNextHopAttribute,
+    RouteType, RouteVia,
 };
 
 use super::{address_of, ip_of, output_of, route_dump};
@@ -106,7 +107,7 @@ impl Surroundings {
     fn route_to(&self, destination: IpAddr) -> Option<RouteMessage> {
         let length = IpNet::from(destination).prefix_len();
         let builder = RouteMessageBuilder::<IpAddr>::new().destination_prefix(destination, length);
-        let mut request = builder.ok()?.build();
+        let mut request = builder.build();
         request.header.flags = RouteFlags::FibMatch;
         let mut replies = self.ask(RouteNetlinkMessage::GetRoute(request), 0).ok()?;
         let RouteNetlinkMessage::NewRoute(route) = replies.pop()? else {
@@ -133,20 +134,23 @@ fn routers(route: &RouteMessage) -> Vec<IpAddr> {
     let hops = attribute!(route, RouteAttribute::MultiPath)
         .into_iter()
         .flatten();
-    let router = |attribute: &RouteAttribute| {
-        if let RouteAttribute::Gateway(address) = attribute {
-            return ip_of(address);
-        }
-        if let RouteAttribute::Via(RouteVia::Inet6(ip)) = attribute {
-            Some((*ip).into())
-        } else {
-            None
-        }
+    let of_hop = |hop: &RouteNextHop| {
+        router(
+            attribute!(hop, RouteNextHopAttribute::Gateway),
+            attribute!(hop, RouteNextHopAttribute::Via),
+        )
     };
-    route
-        .attributes
-        .iter()
-        .chain(hops.flat_map(|hop| &hop.attributes))
-        .filter_map(router)
-        .collect()
+    let own = router(
+        attribute!(route, RouteAttribute::Gateway),
+        attribute!(route, RouteAttribute::Via),
+    );
+    own.into_iter().chain(hops.filter_map(of_hop)).collect()
+}
+
+/// A next hop is a gateway of the route's own family, or an IPv6 router for an IPv4 route.
+fn router(gateway: Option<&RouteAddress>, via: Option<&RouteVia>) -> Option<IpAddr> {
+    if let Some(RouteVia::Inet6(ip)) = via {
+        return Some((*ip).into());
+    }
+    ip_of(gateway?)
 }

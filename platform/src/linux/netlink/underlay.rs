@@ -48,7 +48,7 @@ impl Underlay for Netlink {
                 && name_of(link) != Some(interface)
                 && !is_mesh(link)
         };
-        let links = self.dump_links().await?;
+        let links = self.dump_links()?;
         let up: BTreeMap<u32, &LinkMessage> = links
             .iter()
             .filter(is_wanted)
@@ -58,7 +58,7 @@ impl Underlay for Netlink {
         let outward = addresses_to_internet();
         let mut addresses = Vec::<LocalAddress>::new();
         let mut firsts = BTreeSet::new();
-        for message in self.dump_addresses().await? {
+        for message in self.dump_addresses()? {
             let Some(link) = up.get(&message.header.index) else {
                 continue;
             };
@@ -84,7 +84,7 @@ impl Underlay for Netlink {
 
     /// Reads the main table.
     async fn uplinks(&self) -> io::Result<Vec<Uplink>> {
-        let addresses = self.dump_addresses().await?;
+        let addresses = self.dump_addresses()?;
         let routes = self.dump_routes()?;
         let defaults = routes.iter().filter(|route| is_default(route));
         let with_default: BTreeSet<u32> = defaults.filter_map(output_of).collect();
@@ -98,7 +98,7 @@ impl Underlay for Netlink {
                 has_default_route: with_default.contains(&index),
             })
         };
-        let links = self.dump_links().await?;
+        let links = self.dump_links()?;
         let uplinks = links.iter().filter_map(uplink);
         Ok(uplinks.filter(|it| !it.addresses.is_empty()).collect())
     }
@@ -111,8 +111,7 @@ impl Underlay for Netlink {
 
     async fn lan_interfaces(&self) -> io::Result<Vec<Interface>> {
         let mut interfaces: Vec<_> = self
-            .dump_links()
-            .await?
+            .dump_links()?
             .iter()
             .filter_map(lan_interface)
             .collect();
@@ -131,8 +130,7 @@ impl Underlay for Netlink {
         });
         let mut prefixes: BTreeSet<IpNet> = routes.iter().filter_map(destination).collect();
         prefixes.extend(
-            self.dump_addresses()
-                .await?
+            self.dump_addresses()?
                 .iter()
                 .filter_map(address_of)
                 .map(|own| own.trunc()),
@@ -170,7 +168,7 @@ impl Underlay for Netlink {
 
         let local = match attribute!(route, RouteAttribute::PrefSource) {
             Some(preferred) => ip_of(preferred),
-            None => source(&self.dump_addresses().await?, output_of(&route), gateway),
+            None => source(&self.dump_addresses()?, output_of(&route), gateway),
         };
         let (IpAddr::V4(gateway), Some(IpAddr::V4(local))) = (gateway, local) else {
             return Ok(None);
@@ -187,7 +185,7 @@ fn dialable_address(message: &AddressMessage) -> Option<IpAddr> {
     let address = address_of(message)?.addr();
     let short_flags = AddressFlags::from_bits_retain(message.header.flags.bits().into());
     let flags = attribute!(message, AddressAttribute::Flags).unwrap_or(&short_flags);
-    let mut unusable = AddressFlags::Tentative | AddressFlags::Dadfailed | AddressFlags::Deprecated;
+    let mut unusable = AddressFlags::Tentative | AddressFlags::DadFailed | AddressFlags::Deprecated;
     // For IPv6, this bit marks temporary privacy addresses, which are meant for outgoing
     // connections.
     if address.is_ipv6() {
@@ -227,7 +225,7 @@ fn is_usable_default(route: &RouteMessage) -> bool {
         && !route
             .header
             .flags
-            .intersects(RouteFlags::Dead | RouteFlags::Linkdown)
+            .intersects(RouteFlags::Dead | RouteFlags::LinkDown)
         && output_of(route).is_some()
 }
 

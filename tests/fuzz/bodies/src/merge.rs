@@ -108,9 +108,9 @@ fn next(last: &[u8]) -> Vec<u8> {
 }
 
 fn changed(mut packet: Vec<u8>, changes: &[u8]) -> Vec<u8> {
-    for change in changes.chunks_exact(2) {
-        let at = usize::from(change[0]) % packet.len();
-        packet[at] ^= change[1];
+    for &[at, bits] in changes.as_chunks().0 {
+        let at = usize::from(at) % packet.len();
+        packet[at] ^= bits;
     }
     packet
 }

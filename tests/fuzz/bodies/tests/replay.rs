@@ -4,8 +4,6 @@
 //! After a change to the formats, run `HOPMESH_WRITE_CORPUS=1 cargo test -p hopmesh-fuzz-bodies`.
 //! Inputs found by a fuzzer stay next to the generated ones and are tested in the same way.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use fuzz_bodies::corpus::corpus;
 use fuzz_bodies::{Body, TARGETS, body};
 use std::collections::BTreeSet;

@@ -1,7 +1,5 @@
 //! Open networks: real Nodes at a small scale, and a model at a large one.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 mod admission;
 mod large;
 mod members;

@@ -1,7 +1,5 @@
 //! Scenarios for individual properties of a network.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 mod company;
 mod homes;
 mod membership;
