@@ -5,6 +5,7 @@ import { connectViaWebSocket, makeMeshNode, WebmeshSchema } from '@livestore/web
 
 const options = globalThis.options ?? JSON.parse(process.argv[2])
 const { name, url, peers, count = Infinity, pause = 0, stall = 0, worker, survey, mode = 'proxy' } = options
+if (options.websocket) globalThis.WebSocket = (await import(options.websocket)).WebSocket
 // The other fields cover the encodings that the hub must accept.
 const schema = Schema.Struct({ number: Schema.Number, other: Schema.Any })
 const other = [new Date(0), new Date(1), new Date(-1), undefined, null, 1.5, 2n ** 40n, new Uint8Array(300), { é: '🌱' }]

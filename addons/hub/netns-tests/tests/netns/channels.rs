@@ -89,8 +89,12 @@ fn a_channel_survives_killed_hubs_roaming_and_a_restarted_peer() {
         PEER,
         &json!({"name": "tab", "url": hubs[0].token("tab"), "peers": ["bob"], "pause": 30}),
     );
-    let options =
-        json!({"name": "bob", "url": hubs[1].token("bob"), "peers": ["tab"], "pause": 30});
+    // As the README says, the package does not reconnect with the WebSocket of Node.js.
+    let websocket = crate::node_modules().join("ws/wrapper.mjs");
+    let options = json!({
+        "name": "bob", "url": hubs[1].token("bob"), "peers": ["tab"], "pause": 30,
+        "websocket": websocket,
+    });
     let bob = node(b, PEER, &options);
     let continues = || {
         for (program, peer) in [(&tab, "bob"), (&bob, "tab")] {
