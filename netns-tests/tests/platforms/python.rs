@@ -8,6 +8,11 @@ use netns_tests::{DEADLINE, Lab, Machine, as_nobody, wait_until};
 
 /// The type checker, in a fixed version.
 const MYPY: &str = "mypy==2.5.0";
+/// Options of setpriv. Python may be installed in root's home.
+const MAY_READ_ALL: [&str; 2] = [
+    "--inh-caps=+dac_read_search",
+    "--ambient-caps=+dac_read_search",
+];
 const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Installs the wheel and other packages in the machine's folder. Returns that folder, and the
@@ -70,6 +75,7 @@ fn the_example_of_the_readme_calls_and_serves_a_normal_node() {
     let example = machine.start(
         &[
             &as_nobody()[..],
+            &MAY_READ_ALL,
             &["env", "-C", &folder, &invite, &python, "-u", "example.py"],
         ]
         .concat(),
