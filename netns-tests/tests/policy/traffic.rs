@@ -507,10 +507,13 @@ fn rego_adds_rules_and_denies_when_it_fails() {
     );
     for (body, words) in [
         ("1 / 0 == 1", "divide by zero"),
-        ("count(numbers.range(1, 1000000000)) > 0", "memory"),
+        (
+            "count(numbers.range(1, 1000000000)) > 0",
+            "memory allocation failed",
+        ),
         (
             "all := numbers.range(1, 100000); every x in all { every y in all { x + y > 0 } }",
-            "processor time",
+            "processor time or 128 MiB",
         ),
     ] {
         set(
