@@ -94,18 +94,7 @@ fn idle_connections_of_a_user_do_not_block_root() {
 fn a_descriptor_of_a_user_does_not_block_the_daemon() {
     let a = Lab::new().machine("a");
     let up = a.up();
-    a.shell(&format!("chmod o+x {}", a.state_dir().display()));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/fuse.py");
-    let socket = a.state_dir().join("control.sock").display().to_string();
-
-    let user = a.start(&[
-        "unshare",
-        "--mount",
-        "/usr/bin/python3",
-        script,
-        "/mnt",
-        &socket,
-    ]);
+    let user = netns_tests::pass_unclosable_file(&a, &a.state_dir().join("control.sock"));
     let sent = user.wait_stdout(DEADLINE, |text| text.find("sent"));
     assert!(sent.is_some(), "{}", user.stderr());
     assert_eq!(a.status()["node"]["id"], up.id);

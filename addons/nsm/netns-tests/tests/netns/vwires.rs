@@ -202,17 +202,7 @@ fn a_descriptor_that_never_closes_does_not_stop_the_manager() {
     let a = Lab::new().machine("a");
     a.up();
     let nsm = Nsm::start(&a);
-    a.shell(&format!("chmod o+x {}", a.state_dir().display()));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../netns-tests/fuse.py");
-    let socket = nsm.socket.to_string_lossy();
-    let user = a.start(&[
-        "unshare",
-        "--mount",
-        "/usr/bin/python3",
-        script,
-        "/mnt",
-        &socket,
-    ]);
+    let user = netns_tests::pass_unclosable_file(&a, &nsm.socket);
     let held = user.wait_stdout(DEADLINE, |text| text.find("held"));
     assert!(held.is_some(), "{}", user.stderr());
     a.json(&["nsm", "status"]);
