@@ -1,5 +1,6 @@
 //! The client: operations and datagrams go in, datagrams and events come out.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Instant;
@@ -19,7 +20,7 @@ use crate::{Id, Item, Topic};
 pub enum Effort {
     /// Hundreds, along so many disjoint paths that one honest bootstrap node is enough.
     Thorough,
-    /// Dozens, for a client that polls. Once it knows enough other nodes, its lookups start there.
+    /// Dozens for a repeated lookup, which starts where the last one ended.
     Light,
 }
 
@@ -187,9 +188,19 @@ impl Client {
 
     /// Handles a datagram. Anything but the response to a pending query is ignored.
     pub fn handle_datagram(&mut self, from: SocketAddrV4, datagram: &[u8], now: Instant) {
-        if let Some(reply) = self.rpc.receive(from, datagram, now) {
-            self.deliver(&reply, now);
-        }
+        self.receive(from, datagram, now);
+    }
+
+    /// Like [`Client::handle_datagram`]. Returns the address at which the node claims to see us.
+    pub(crate) fn receive(
+        &mut self,
+        from: SocketAddrV4,
+        datagram: &[u8],
+        now: Instant,
+    ) -> Option<SocketAddrV4> {
+        let reply = self.rpc.receive(from, datagram, now)?;
+        self.deliver(&reply, now);
+        reply.response()?.reflexive
     }
 
     /// Runs the timers and returns the next output.
@@ -219,7 +230,14 @@ impl Client {
         }
     }
 
-    fn start(&mut self, task: impl Task + 'static) -> Operation {
+    /// The state of a running operation, which advances at the next poll.
+    pub(crate) fn task_mut<T: Task>(&mut self, operation: Operation) -> Option<&mut T> {
+        let task: &mut dyn Any = self.tasks.get_mut(&operation)?.as_mut();
+        self.ready.insert(operation);
+        task.downcast_mut()
+    }
+
+    pub(crate) fn start(&mut self, task: impl Task) -> Operation {
         self.operations += 1;
         let operation = Operation(self.operations);
         self.tasks.insert(operation, Box::new(task));

@@ -70,8 +70,11 @@ fn signed_bytes(salt: &[u8], sequence: i64, value: &[u8]) -> Vec<u8> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Query {
+    Ping,
     Peers(Id),
     Get(Id),
+    /// Like `Get`, but the node omits an item with this sequence or a lower one.
+    Newer(Id, i64),
     /// Without a port, the node stores the source port of the datagram.
     Announce {
         infohash: Id,
@@ -87,7 +90,11 @@ pub(crate) enum Query {
 impl Query {
     pub(crate) fn target(&self) -> Id {
         match self {
-            Self::Peers(id) | Self::Get(id) | Self::Announce { infohash: id, .. } => *id,
+            Self::Ping => Id([0; 20]),
+            Self::Peers(id)
+            | Self::Get(id)
+            | Self::Newer(id, _)
+            | Self::Announce { infohash: id, .. } => *id,
             Self::Put { item, .. } => item.target(),
         }
     }
@@ -100,8 +107,13 @@ impl Query {
         // Bencode requires the keys of a dictionary in sorted order.
         let head = Writer::default().raw(b"d1:ad").bytes("id", &sender.0);
         let (method, arguments) = match self {
+            Self::Ping => ("ping", head),
             Self::Peers(infohash) => ("get_peers", head.bytes("info_hash", &infohash.0)),
             Self::Get(target) => ("get", head.bytes("target", &target.0)),
+            Self::Newer(target, sequence) => {
+                let head = head.integer("seq", *sequence);
+                ("get", head.bytes("target", &target.0))
+            }
             Self::Announce {
                 infohash,
                 port,
@@ -146,6 +158,11 @@ pub(crate) fn transaction(datagram: &[u8]) -> Option<Transaction> {
     message.field("t")?.array()
 }
 
+/// The transaction of one of our queries.
+pub(crate) fn transaction_of_query(datagram: &[u8]) -> Option<Transaction> {
+    Value(datagram).field("t")?.array()
+}
+
 /// The claims of one node. None of them is verified.
 pub(crate) struct Response {
     pub(crate) id: Id,
@@ -180,9 +197,10 @@ impl Response {
                 ))
             });
         let peers = body.field("values").into_iter().flat_map(Value::list);
+        let reflexive = message.field("ip").and_then(Value::bytes).and_then(address);
         Some(Self {
             id: Id(body.field("id")?.array()?),
-            reflexive: message.field("ip").and_then(Value::bytes).and_then(address),
+            reflexive: reflexive.filter(|own| may_refer(from, *own)),
             is_libtorrent: matches!(
                 message.field("v").and_then(Value::bytes),
                 Some([b'L', b'T', ..])

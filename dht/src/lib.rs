@@ -5,27 +5,32 @@
 
 mod client;
 mod collect;
+mod expected;
 mod krpc;
 pub mod limits;
 mod lookup;
 mod mailbox;
 mod node;
+mod ping;
 mod rpc;
 mod search;
+pub mod session;
+mod slot;
 mod store;
 #[cfg(test)]
 mod tests;
 mod topic;
 
 pub use client::{Client, Effort, Event, Operation, Output};
+pub use expected::ExpectedResponses;
 pub use krpc::{Item, is_krpc};
 pub use node::{Id, is_public};
 pub use topic::{Entries, Entry, Topic};
 
-/// The bootstrap nodes of the public DHT.
+/// The bootstrap nodes of the public DHT. They have different operators, and one is enough.
 pub const ROUTERS: [&str; 4] = [
-    "router.bittorrent.com:6881",
-    "dht.transmissionbt.com:6881",
     "dht.libtorrent.org:25401",
+    "dht.transmissionbt.com:6881",
+    "router.bt.ouinet.work:6881",
     "relay.pkarr.org:6881",
 ];

@@ -17,10 +17,10 @@ pub const DATAGRAM_BYTES_MAX: usize = 2048;
 
 /// Size of a write token. Nodes use 4 to 20 bytes, and we send it back many times.
 pub(crate) const TOKEN_BYTES_MAX: usize = 64;
-/// After this time a query is retransmitted and its path tries the next node. Most round trips are
-/// shorter.
+/// After this time a lookup tries the next node, and a thorough client retransmits the query. Most
+/// round trips are shorter.
 pub(crate) const QUERY_SLOW: Duration = Duration::from_millis(400);
-/// Further time after which a slow query fails.
+/// Time after its retransmission at which a query fails.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1600);
 /// libtorrent bans an address for five minutes after 50 queries in ten seconds. One second is added
 /// for jitter.
@@ -57,19 +57,69 @@ pub(crate) const CANDIDATES_MAX: usize = 20;
 /// The closest candidates that a path queries at its end: the bucket size of BEP 5.
 pub(crate) const NEIGHBOURS: usize = 8;
 
-/// Paths of a light lookup, as many as Kademlia has queries in flight.
-pub(crate) const LIGHT_PATHS: usize = 3;
-/// Replaces [`NEIGHBOURS`] in a light lookup, whose few paths would find too few replicas. Older
-/// versions of Hopmesh read and write at as many.
-pub(crate) const LIGHT_NEIGHBOURS: usize = 20;
-/// With this many known nodes, light lookups start at them. Public bootstrap nodes could not serve
-/// every poll.
-pub(crate) const LIGHT_KNOWN_MIN: usize = 8;
+/// Further time after which a light client retransmits a slow query. A poll of a distant node must
+/// not cost twice.
+pub(crate) const LIGHT_RETRANSMISSION: Duration = Duration::from_millis(600);
+/// Queries of a light lookup that are in flight and not slow. Half of them go to dead nodes.
+pub(crate) const LIGHT_PARALLEL: usize = 6;
+/// The same in the first lookup of a slot, for which a person may wait. It takes twice the queries.
+pub(crate) const SLOT_FIRST_PARALLEL: usize = 24;
+/// Queries with which a light lookup approaches its target. Ten million nodes take 100 to 200.
+pub(crate) const LIGHT_QUERIES_MAX: usize = 300;
+/// Nodes for which one node vouches: its own referrals, and the new ones in a few more responses. A
+/// liar cannot waste more queries.
+pub(crate) const VOUCHED_MAX: usize = 20;
+/// Replicas of a light lookup whose IDs do not match their addresses. They may be most of the
+/// closest nodes.
+pub(crate) const UNBOUND_REPLICAS_MAX: usize = 8;
+/// Such replicas that one voucher provides before the next has its turn.
+pub(crate) const VOUCHER_TURN: usize = 2;
+/// Remembered replicas: those of a dozen targets.
+pub(crate) const LANDMARKS_MAX: usize = 128;
 /// Versions of an item that one read yields. A writer must not be able to hide another's version
 /// among many.
 pub(crate) const VERSIONS_MAX: usize = 8;
 /// Addresses that one read of an infohash yields. Anyone can announce any number.
 pub(crate) const COLLECTED_PEERS_MAX: usize = 64;
+
+/// Nodes of a slot that are polled in turn. Half of them have IDs that match their addresses.
+pub(crate) const SLOT_POLLED: usize = 6;
+/// Shortest time for one round of polls, so that the few nodes of a private DHT do not ban us.
+pub(crate) const SLOT_ROUND_MIN: Duration = Duration::from_millis(1200);
+/// Failed polls in a row after which a node is replaced. One in a hundred fails by chance.
+pub(crate) const SLOT_FAILURES_MAX: u32 = 2;
+/// Pause after the first lookup of a slot, which may have missed nodes. It doubles each time.
+pub(crate) const SLOT_LOOKUP_PAUSE: Duration = Duration::from_secs(8);
+/// The same pause if the lookup has found too few nodes.
+pub(crate) const SLOT_LOOKUP_RETRY: Duration = Duration::from_millis(500);
+/// The longest pause. Callers write to new nodes, which only a lookup shows.
+pub(crate) const SLOT_LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(20 * 60);
+/// A written value also goes to the nodes that are found within this time.
+pub(crate) const SLOT_WRITE_TIME: Duration = Duration::from_secs(15);
+/// Age up to which a write token is used. BEP 5 suggests a new secret every five minutes.
+pub(crate) const TOKEN_LIFE: Duration = Duration::from_secs(4 * 60);
+/// Nodes of a slot that must report the same address for a writer, so that one liar is not enough.
+pub(crate) const WITNESSES_MIN: usize = 2;
+
+/// Nodes that are asked for our address: enough for a majority of two.
+pub(crate) const PINGED_NODES: usize = 3;
+/// Interval of pings while a slot is polled, whose nodes may be too few to classify our NAT.
+pub(crate) const PING_INTERVAL_POLLING: Duration = Duration::from_secs(200);
+/// Simultaneous operations of a session, which is more than a node starts.
+pub(crate) const OPERATIONS_MAX: usize = 32;
+/// Nodes that the owner of a session keeps for its next start.
+pub const CONTACTS_MAX: usize = 8;
+/// Shortest interval between two reports of a session that differ only in their contacts.
+pub(crate) const STATE_INTERVAL: Duration = Duration::from_secs(60);
+/// First pause between attempts to enter the DHT. It doubles each time.
+pub(crate) const ENTRY_RETRY_MIN: Duration = Duration::from_secs(1);
+/// The longest such pause while the node searches for a peer.
+pub(crate) const ENTRY_RETRY_URGENT: Duration = Duration::from_secs(60);
+/// The longest such pause otherwise.
+pub(crate) const ENTRY_RETRY_ROUTINE: Duration = Duration::from_secs(900);
+/// Places for the transactions that workers expect. With 50 in flight, one in a hundred shares its
+/// place and needs its retransmission.
+pub(crate) const EXPECTED_MAX: usize = 4096;
 
 /// Nodes that the owner of a mailbox polls in turn, so that each gets a query every few seconds.
 pub(crate) const MAILBOX_NODES: usize = 6;

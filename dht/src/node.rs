@@ -7,9 +7,9 @@ use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::Rng;
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 
-use crate::Effort;
 use crate::limits::{
-    KNOWN_NODES_MAX, LIGHT_KNOWN_MIN, LIGHT_PATHS, ROOTS_BOOTSTRAP, ROOTS_LEARNED, VOTERS,
+    KNOWN_NODES_MAX, LANDMARKS_MAX, NEIGHBOURS, PINGED_NODES, ROOTS_BOOTSTRAP, ROOTS_LEARNED,
+    VOTERS,
 };
 
 /// A node ID, an infohash or the target of an item.
@@ -44,6 +44,16 @@ impl Id {
         u64::from_be_bytes([a, b, c, d, e, f, g, h])
     }
 
+    /// The XOR distance between the prefixes.
+    pub(crate) fn distance(self, other: Self) -> u64 {
+        self.prefix() ^ other.prefix()
+    }
+
+    /// Whether a node at this address may have this ID (BEP 42). Local networks are exempt.
+    pub(crate) fn is_bound_to(self, node: SocketAddrV4) -> bool {
+        !is_public(node) || self.bound_to(*node.ip()) == self
+    }
+
     /// This ID with the first 21 bits that BEP 42 demands of a node at `ip`.
     pub(crate) fn bound_to(mut self, ip: Ipv4Addr) -> Self {
         let masked = (ip.to_bits() & 0x030f_3fff) | (u32::from(self.0[19] & 7) << 29);
@@ -66,10 +76,9 @@ pub(crate) struct Rank {
 
 impl Rank {
     pub(crate) fn new(id: Id, node: SocketAddrV4, target: Id) -> Self {
-        let unbound = is_public(node) && id.bound_to(*node.ip()) != id;
         Self {
-            unbound,
-            distance: id.prefix() ^ target.prefix(),
+            unbound: !id.is_bound_to(node),
+            distance: id.distance(target),
         }
     }
 }
@@ -100,7 +109,7 @@ pub(crate) fn subnet(address: SocketAddrV4) -> (u32, u16) {
 /// The nodes at which lookups start, and their vote on our address.
 ///
 /// There are no buckets. Liars refer only to each other, so a table of close or recent nodes would
-/// fill with them.
+/// fill with them. Only light lookups take that risk.
 #[derive(Default)]
 pub(crate) struct Table {
     /// Nodes that the user has configured. They stay after a failure, because this host may be
@@ -110,8 +119,13 @@ pub(crate) struct Table {
     pub(crate) hints: Vec<SocketAddrV4>,
     /// Nodes that answered their last query, oldest first.
     pub(crate) alive: Vec<SocketAddrV4>,
+    /// Replicas of light lookups whose IDs match their addresses, oldest first. A repeated lookup
+    /// starts at them.
+    landmarks: VecDeque<(Id, SocketAddrV4)>,
     /// Voters with their votes, oldest first.
     votes: VecDeque<(SocketAddrV4, SocketAddrV4)>,
+    /// The voters that are bootstrap nodes, or whose IDs match their addresses.
+    credible: Vec<SocketAddrV4>,
     pub(crate) reflexive: Option<SocketAddrV4>,
 }
 
@@ -122,11 +136,12 @@ impl Table {
         self.bootstrap.truncate(KNOWN_NODES_MAX);
     }
 
-    pub(crate) fn roots(&self, effort: Effort, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
-        if effort == Effort::Light && self.alive.len() >= LIGHT_KNOWN_MIN {
-            return sample(self.alive.clone(), LIGHT_PATHS, random);
-        }
+    pub(crate) fn is_bootstrap(&self, node: SocketAddrV4) -> bool {
+        self.bootstrap.contains(&node)
+    }
 
+    /// The roots of a thorough lookup.
+    pub(crate) fn roots(&self, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
         let mut roots = Vec::new();
         let answering = self
             .bootstrap
@@ -147,6 +162,84 @@ impl Table {
             roots.extend(sample(unused, count, random));
         }
         roots
+    }
+
+    /// Some nodes of every kind, for a light client whose usual ones do not answer.
+    pub(crate) fn reserves(&self, random: &mut ChaCha12Rng) -> Vec<SocketAddrV4> {
+        [&self.bootstrap, &self.alive, &self.hints]
+            .into_iter()
+            .flat_map(|nodes| sample(nodes.clone(), ROOTS_BOOTSTRAP, random))
+            .collect()
+    }
+
+    /// The landmarks that are closest to a target.
+    pub(crate) fn landmarks(&self, target: Id) -> Vec<SocketAddrV4> {
+        let mut landmarks = Vec::from(self.landmarks.clone());
+        landmarks.sort_by_key(|(id, _)| id.distance(target));
+        let closest = landmarks.into_iter().take(NEIGHBOURS);
+        closest.map(|(_, node)| node).collect()
+    }
+
+    pub(crate) fn add_landmark(&mut self, id: Id, node: SocketAddrV4) {
+        self.landmarks.retain(|(_, known)| *known != node);
+        if self.landmarks.len() == LANDMARKS_MAX {
+            self.landmarks.pop_front();
+        }
+        self.landmarks.push_back((id, node));
+    }
+
+    /// Notes an answer, in place of the oldest one if there is no room. A light client checks no
+    /// node without a need, so the latest answers are its best evidence.
+    pub(crate) fn add_recent(&mut self, node: SocketAddrV4) {
+        if self.alive.len() == KNOWN_NODES_MAX && !self.alive.contains(&node) {
+            self.alive.remove(0);
+        }
+        admit(&mut self.alive, node);
+    }
+
+    /// Forgets a node that has not answered.
+    pub(crate) fn remove(&mut self, node: SocketAddrV4) {
+        self.alive.retain(|known| *known != node);
+        self.landmarks.retain(|(_, known)| *known != node);
+        self.votes.retain(|(voter, _)| *voter != node);
+    }
+
+    /// No node answers, so this host is probably offline. The known nodes become hints.
+    pub(crate) fn handle_silence(&mut self) {
+        let earlier = std::mem::take(&mut self.hints);
+        for node in self.alive.drain(..).rev().chain(earlier) {
+            admit(&mut self.hints, node);
+        }
+    }
+
+    /// The IP address at which most voters see us.
+    pub(crate) fn usual_ip(&self) -> Option<Ipv4Addr> {
+        let ips = self.votes.iter().map(|(_, vote)| *vote.ip());
+        let count = |ip: &Ipv4Addr| ips.clone().filter(|other| other == ip).count();
+        ips.clone().max_by_key(count)
+    }
+
+    /// The voters that see us at the same IP address as most others, the latest first.
+    pub(crate) fn observers(&self) -> Vec<SocketAddrV4> {
+        let most = self.usual_ip();
+        let agreeing = self.votes.iter().filter(|(_, it)| Some(*it.ip()) == most);
+        agreeing.rev().map(|(voter, _)| *voter).collect()
+    }
+
+    /// Whether a light client believes a node's report of our address. A liar can lead a lookup to
+    /// many accomplices in a row, but not to bound ones. Others count only while we lack these.
+    pub(crate) fn believes(&mut self, node: SocketAddrV4, id: Id) -> bool {
+        let is_voter = |it: &SocketAddrV4| self.votes.iter().any(|(voter, _)| voter == it);
+        self.credible.retain(|it| *it != node && is_voter(it));
+        let is_credible = id.is_bound_to(node) || self.is_bootstrap(node);
+        self.credible.extend(is_credible.then_some(node));
+        is_credible || self.credible.len() < PINGED_NODES
+    }
+
+    /// This host is in another network now.
+    pub(crate) fn forget_votes(&mut self) {
+        self.votes.clear();
+        self.reflexive = None;
     }
 
     /// Counts a vote, and returns our address if the majority has changed.

@@ -1,17 +1,19 @@
 //! Queries in flight: transaction IDs, one retransmission, timeouts, and libtorrent's rate limit.
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::krpc::{self, Query, Response, Transaction};
 use crate::limits::{
-    PATHS, QUERY_SLOW, QUERY_TIMEOUT, RATE_NODES_MAX, RATE_READS_MAX, RATE_WINDOW, RATE_WRITES_MAX,
+    LIGHT_RETRANSMISSION, PATHS, QUERY_SLOW, QUERY_TIMEOUT, RATE_NODES_MAX, RATE_READS_MAX,
+    RATE_WINDOW, RATE_WRITES_MAX,
 };
-use crate::node::{Table, admit, may_refer};
+use crate::node::{Table, admit};
 use crate::{Effort, Event, Id, Operation, Output};
 
 /// The progress or result of a query.
@@ -44,7 +46,7 @@ impl Reply {
 }
 
 /// The state of an operation.
-pub(crate) trait Task: Send + Sync {
+pub(crate) trait Task: Any + Send + Sync {
     fn handle_reply(&mut self, reply: &Reply, context: &mut Context);
     /// Sends the next queries. Returns [`Event::Done`] at the end.
     fn advance(&mut self, context: &mut Context) -> Option<Event>;
@@ -95,6 +97,7 @@ struct Request {
 enum Stage {
     Queued,
     Sent,
+    Slow,
     Repeated,
 }
 
@@ -142,6 +145,12 @@ impl Rpc {
         }
     }
 
+    /// Uses other IDs from now on, so that nodes do not recognise this host in another network.
+    pub(crate) fn change_identity(&mut self) {
+        self.random.fill_bytes(&mut self.secret);
+        self.table.forget_votes();
+    }
+
     pub(crate) fn receive(
         &mut self,
         from: SocketAddrV4,
@@ -156,11 +165,20 @@ impl Rpc {
         let request = self.requests.remove(&transaction)?;
         self.timers.remove(&(request.due, transaction));
 
-        let Some(response) = Response::decode(from, datagram) else {
+        let Some(mut response) = Response::decode(from, datagram) else {
             return Some(request.reply(Outcome::Failed));
         };
-        admit(&mut self.table.alive, from);
-        if let Some(vote) = response.reflexive.filter(|vote| may_refer(from, *vote)) {
+        match self.effort {
+            Effort::Thorough => admit(&mut self.table.alive, from),
+            Effort::Light => {
+                self.table.add_recent(from);
+                let id = response.id;
+                response
+                    .reflexive
+                    .take_if(|_| !self.table.believes(from, id));
+            }
+        }
+        if let Some(vote) = response.reflexive {
             self.outputs
                 .extend(self.table.vote(from, vote).map(Output::Reflexive));
         }
@@ -203,16 +221,22 @@ impl Rpc {
             Stage::Queued if request.query.is_write() => (Stage::Queued, QUERY_SLOW, None),
             Stage::Queued => return Some(request.reply(Outcome::Failed)),
             Stage::Sent => {
-                // Retransmit once, and let the operation continue with other nodes meanwhile.
+                // The operation continues with other nodes meanwhile.
+                let wait = match self.effort {
+                    Effort::Thorough => Duration::ZERO,
+                    Effort::Light => LIGHT_RETRANSMISSION,
+                };
+                (Stage::Slow, wait, Some(request.reply(Outcome::Slow)))
+            }
+            Stage::Slow => {
                 self.transmit(transaction, &request, now);
-                (
-                    Stage::Repeated,
-                    QUERY_TIMEOUT,
-                    Some(request.reply(Outcome::Slow)),
-                )
+                (Stage::Repeated, QUERY_TIMEOUT, None)
             }
             Stage::Repeated => {
-                self.table.alive.retain(|node| *node != request.node);
+                // A node without BEP 44 ignores a `get`, and still answers other queries.
+                if self.effort == Effort::Thorough || !matches!(request.query, Query::Get(_)) {
+                    self.table.remove(request.node);
+                }
                 return Some(request.reply(Outcome::Failed));
             }
         };
