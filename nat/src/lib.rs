@@ -34,7 +34,7 @@ pub use paths::{
 };
 pub use punch::{
     EscalationLevel, Punch, PunchOutput, PunchParams, PunchResult, Reason, Role, Side, Strategy,
-    strategy_on,
+    search_without_start, strategy_on,
 };
 pub use remote::Remote;
 pub use topology::{Route, Topology, has_link, lowest_with_prefix, prefix_of};

@@ -338,6 +338,23 @@ pub(crate) const ANSWERED_GAP: Duration = Duration::from_millis(200);
 /// later.
 pub(crate) const LINGER: Duration = Duration::from_millis(1500);
 
+// An attempt without a common start (`punch::plan::repeated`).
+
+/// Interval between the rounds of a search. Even the worst NATs keep a mapping four times as long.
+pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// The low TTL in each round: it passes a home's router, then a carrier's NAT behind a hotspot. The
+/// number of rounds is the budget of a search: 6,144 ports, of which the first 1,024 find one of 128
+/// sockets in 87 % of attempts.
+pub(crate) const REPEAT_TTLS: [u8; 6] = [OPENER_TTL, 3, 4, 6, 8, 12];
+/// The search begins this much later than the openers of a peer that starts at the same time.
+pub(crate) const REPEAT_SPRAY_LAG: Duration = Duration::from_millis(500);
+/// Interval between plain probes in the first second, and afterwards.
+pub(crate) const REPEAT_PLAIN_GAPS: [Duration; 2] =
+    [Duration::from_millis(250), Duration::from_secs(1)];
+/// A path on which a knock was answered gets initiations for this long, without the limit of
+/// unverified addresses.
+pub(crate) const OPENED_LIFE: Duration = Duration::from_secs(30);
+
 // The sequence of attempts (`escalation`).
 
 /// Pause after a successful attempt, and after a failed easy one if there is a higher level to try.

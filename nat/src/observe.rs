@@ -151,13 +151,16 @@ impl Observations {
     }
 
     /// The same, plus addresses reported by single observers, latest first. Use these only in
-    /// requests to a particular peer.
+    /// requests to a particular peer. Servers count only until a majority agrees on our IP address:
+    /// there are many of them, and each may see another port or lie.
     #[must_use]
     pub fn tentative(&self, now: Instant) -> Vec<Candidate> {
         let mut candidates = self.reflexive(now);
         for family in [&self.v6, &self.v4] {
+            let needs_servers = agreed_ip(family, now).is_none();
             let reported = live(&family.main, now)
                 .rev()
+                .filter(|seen| needs_servers || matches!(seen.observer, Observer::Member(_)))
                 .map(|observation| observation.observed);
             candidates.extend(distinct(
                 reported.filter(|it| !candidates.contains(it)),
@@ -380,7 +383,8 @@ fn majority<T: Ord + Copy>(votes: impl Iterator<Item = T>) -> Option<T> {
 /// The address on which the majority agrees. An earlier result remains valid while enough observers
 /// still confirm it, even if the votes are divided or a new majority has appeared. Otherwise, a NAT
 /// that assigns a separate port for some observers would change the result with each of their
-/// observations.
+/// observations. It does not outlast a majority for another IP address, or two liars who report
+/// first would decide.
 fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
     let reports =
         |reported: Candidate| live(&family.main, now).filter(move |seen| seen.observed == reported);
@@ -393,8 +397,10 @@ fn agreed(family: &Family, now: Instant) -> Option<Candidate> {
     };
     let most = majority(votes(family, now).map(|vote| vote.observed));
     let first_reported = most.and_then(|most| reports(most).map(|seen| seen.since).min());
+    let ip = agreed_ip(family, now);
     family
         .agreed
+        .filter(|before| ip.is_none_or(|ip| ip == before.socket_address().ip()))
         .filter(|before| most == Some(*before) || is_reported_since(before, first_reported))
         .or(most)
 }

@@ -25,8 +25,8 @@ mod uplinks;
 
 use crate::candidates::Candidates;
 use crate::limits::{
-    CHALLENGE_TIME, LOSSES_BY_CHANCE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL, PROBES_MAX,
-    REORDERING_MAX, TRAFFIC_CHECK_ACTIVE,
+    CHALLENGE_TIME, LOSSES_BY_CHANCE, OPENED_LIFE, PATIENT_RETRIES, PROBE_ACTIVE_INTERVAL,
+    PROBES_MAX, REORDERING_MAX, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
 use crate::{Remote, SocketId};
@@ -114,6 +114,8 @@ pub struct Paths {
     peer_circuit: Option<Remote>,
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
+    /// A path on which the peer has answered a knock, and until when we rely on that.
+    opened: Option<(Remote, Instant)>,
     queue: VecDeque<Remote>,
     announcements: VecDeque<(Announcement, Remote)>,
     choice: Choice,
@@ -235,6 +237,10 @@ impl Paths {
             .targets()
             .into_iter()
             .map(|c| Remote::udp(c.socket_address()));
+        let opened = self.opened.map(|(remote, _)| remote);
+        let direct = opened
+            .into_iter()
+            .chain(direct.filter(|remote| Some(*remote) != opened));
         let others = self.circuit.into_iter().chain(self.stream).chain(direct);
         let primary = self.primary();
         primary
@@ -252,14 +258,26 @@ impl Paths {
         is_alone: bool,
         now: Instant,
     ) {
-        let primary = self.primary();
+        let open = self.open_path(now);
         let remembered = self.candidates.remembered();
         targets.retain(|remote| match remote.candidate() {
-            Some(candidate) if Some(*remote) != primary && !remembered.contains(&candidate) => self
+            Some(candidate) if Some(*remote) != open && !remembered.contains(&candidate) => self
                 .unverified
                 .take(candidate.socket_address().ip(), times, is_alone, now),
             Some(_) | None => true,
         });
+    }
+
+    /// A hole punch without a session has opened this path. Handshakes try it too.
+    pub fn handle_opened(&mut self, remote: Remote, now: Instant) {
+        self.opened = Some((remote, now + OPENED_LIFE));
+    }
+
+    /// The primary path, or else one that a hole punch has just opened.
+    #[must_use]
+    pub fn open_path(&self, now: Instant) -> Option<Remote> {
+        let opened = self.opened.filter(|(_, until)| now < *until);
+        self.primary().or(opened.map(|(remote, _)| remote))
     }
 
     /// A hop observes the peer at these addresses.
@@ -545,6 +563,7 @@ impl Paths {
     }
 
     fn promote(&mut self, remote: Remote, round_trip: Option<Duration>, now: Instant) {
+        self.opened = None;
         let last_probe = self.primary.map_or(now, |primary| primary.last_probe);
         let same = self.primary.filter(|primary| primary.remote == remote);
         if same.is_none() {

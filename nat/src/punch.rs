@@ -15,7 +15,7 @@ mod side;
 mod strategy;
 
 pub use side::Side;
-pub use strategy::{EscalationLevel, Reason, Role, Strategy, strategy_on};
+pub use strategy::{EscalationLevel, Reason, Role, Strategy, search_without_start, strategy_on};
 
 use crate::limits::{ANSWERED_GAP, ANSWERED_MAX, ANSWERED_PROBES, LINGER};
 use plan::{ProbeSequence, PunchPlan, later};
@@ -37,7 +37,7 @@ pub struct PunchParams {
     pub first_socket: SocketId,
     /// Determines the order of ports.
     pub seed: u64,
-    /// When both sides start.
+    /// When both sides start, or this side alone in a [repeated](Punch::repeated) attempt.
     pub start: Instant,
 }
 
@@ -122,7 +122,17 @@ impl Punch {
     /// start.
     #[must_use]
     pub fn new(params: &PunchParams) -> Self {
-        let plan = PunchPlan::new(params);
+        Self::with_plan(PunchPlan::new(params), params)
+    }
+
+    /// Prepares an attempt for two sides that have no common start. It repeats its probes for half
+    /// a minute. A search omits the plain probes, which need an attempt of their own.
+    #[must_use]
+    pub fn repeated(params: &PunchParams) -> Self {
+        Self::with_plan(PunchPlan::repeated(params), params)
+    }
+
+    fn with_plan(plan: PunchPlan, params: &PunchParams) -> Self {
         let is_hopeless = matches!(params.strategy, Strategy::Hopeless(_));
         Self {
             state: if is_hopeless {

@@ -1,6 +1,8 @@
 //! Turns a strategy into the probes and sockets of our side: series of probes with their sockets,
 //! destinations and pace.
 
+mod repeated;
+
 use super::PunchParams;
 use super::side::{Side, targets, targets_beside};
 use super::strategy::{Role, Strategy, is_refused};

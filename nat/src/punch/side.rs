@@ -1,5 +1,6 @@
 //! The information that each side of a punch sends to the other: its NAT profile and its addresses.
 
+use super::strategy::has_stable_port;
 use crate::distinct;
 use crate::limits::{PORT_MIN, TARGETS_MAX};
 use std::net::{IpAddr, SocketAddr};
@@ -31,6 +32,18 @@ impl Side {
             .or(public.copied())
             .or(self.candidates.first().copied())
             .map(|c| c.socket_address())
+    }
+
+    /// Whether a punch would treat both descriptions alike. Behind a NAT with a port per
+    /// destination, the latest port changes all the time.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        let outline = |side: &Self| {
+            let public = side.public.map(|public| public.socket_address());
+            let port = has_stable_port(&side.profile).then(|| public.map(|it| it.port()));
+            (public.map(|it| it.ip()), port)
+        };
+        outline(self) == outline(other) && self.candidates == other.candidates
     }
 
     /// The range of ports that its NAT may assign.

@@ -6,9 +6,10 @@
 use super::side::{Side, has_lan_or_ipv6_path};
 use crate::limits::{
     BIRTHDAY_PORTS, BIRTHDAY_PORTS_WIDE, BLOCK_PRODUCT, BLOCK_PRODUCT_WEAK, PORT_MIN,
-    SEQUENCE_SOCKETS,
+    REPEAT_INTERVAL, SEQUENCE_SOCKETS,
 };
 use std::fmt;
+use std::time::Duration;
 use wire::{Dependence, NatProfile, Ports};
 
 /// A hole punching strategy.
@@ -174,6 +175,34 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
     }
 }
 
+/// The search of two sides without a common start, and the time that plain probes get before it.
+/// `opens_on_tie` must be true on exactly one side.
+///
+/// Two stable ports need a search too if an early datagram has made a NAT assign another one.
+#[must_use]
+pub fn search_without_start(
+    ours: &Side,
+    theirs: &Side,
+    opens_on_tie: bool,
+) -> (Strategy, Duration) {
+    let birthday = |opens| Strategy::Birthday {
+        role: if opens { Role::Opens } else { Role::Sprays },
+        ports: BIRTHDAY_PORTS,
+    };
+    let (strategy, is_needed) = match [ours, theirs].map(|side| has_stable_port(&side.profile)) {
+        [true, true] => (birthday(opens_on_tie), false),
+        [false, false] => (blocks(&ours.profile.ports, &theirs.profile.ports), true),
+        [is_stable, _] => (birthday(!is_stable), true),
+    };
+    let is_urgent = is_needed && !has_lan_or_ipv6_path(ours, theirs);
+    let delay = if is_urgent {
+        Duration::ZERO
+    } else {
+        REPEAT_INTERVAL
+    };
+    (strategy, delay)
+}
+
 /// Whether the peer's NAT is expected to drop our first packets: our port is unpredictable, and the
 /// peer's NAT has not been seen to accept unknown ports.
 pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
@@ -185,7 +214,7 @@ pub(crate) fn is_refused(ours: &NatProfile, theirs: &NatProfile) -> bool {
 }
 
 /// Whether all remote endpoints see the same port.
-fn has_stable_port(profile: &NatProfile) -> bool {
+pub(super) fn has_stable_port(profile: &NatProfile) -> bool {
     matches!(
         profile.mapping,
         Dependence::Unknown | Dependence::EndpointIndependent
