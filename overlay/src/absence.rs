@@ -4,7 +4,8 @@
 //! missing ──no answer for a minute──▶ absent ──a packet for it, a new address, a sign of life──▶ missing
 //! ```
 
-use crate::limits::{ABSENT_AFTER, HANDSHAKE_RETRY};
+use crate::limits::{ABSENT_AFTER, HANDSHAKE_RETRY, MEETING_MEMORY};
+use crate::node::LastMeeting;
 use crate::peer::{ConnectState, Peer};
 use nat::Remote;
 use std::time::Instant;
@@ -50,6 +51,12 @@ impl Peer {
     /// Whether it has not answered for long, and no program waits for it.
     pub(crate) fn is_absent(&self, now: Instant) -> bool {
         self.is_missing() && now >= self.absence.expected_until && !self.keep_reason.is_used(now)
+    }
+
+    /// Our latest meeting with it, while it is missing and the meeting is recent.
+    pub(crate) fn meeting(&self, now: Instant) -> Option<&LastMeeting> {
+        let last = self.last_meeting.as_ref();
+        last.filter(|it| self.is_missing() && now < it.began + MEETING_MEMORY)
     }
 
     /// Whether knocks would find it, if UDP works in our network.

@@ -1,5 +1,4 @@
-//! Verifies that an address record comes from a member, or a datagram from a DHT node that we
-//! queried or from an address at which we knocked.
+//! Verifies that an address record comes from a member, or that a datagram answers our knock.
 //!
 //! The number of datagrams that pass is limited, so that a flood of replayed address records leaves
 //! room for handshakes.
@@ -8,7 +7,6 @@ use crate::drops::DropReason;
 use crate::limits::EARLIER_HANDED_OVER_MAX;
 use crate::node::KnockToken;
 use crate::tables::Tables;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use wire::address_record::SealKey;
@@ -25,10 +23,8 @@ pub(crate) struct AddressRecordLimiter {
     pub(crate) asks: Vec<SealKey>,
     /// Keys of the replies to our latest queries.
     pub(crate) answers: Vec<SealKey>,
-    /// DHT nodes that we asked for our reflexive address.
-    pub(crate) servers: Vec<SocketAddr>,
-    /// Recognizes the answers to our knocks.
-    pub(crate) knocks: KnockToken,
+    /// Recognize the answers to our knocks: at absent peers, and in meetings.
+    pub(crate) knocks: [KnockToken; 2],
     /// Reset each time the Node runs.
     pub(crate) handed_over: Arc<AtomicU32>,
 }
@@ -51,21 +47,17 @@ impl AddressRecordLimiter {
         }
     }
 
-    /// Whether this may be the reply of a DHT node that we queried or the answer to a knock, and
-    /// the limit allows it.
-    pub(crate) fn admit_server(
-        &self,
-        from: Option<SocketAddr>,
-        bytes: &[u8],
-    ) -> Result<(), DropReason> {
-        let is_bencoded =
-            bytes.first() == Some(&b'd') && bytes.len() <= wire::bep5::ANSWER_LENGTH_MAX;
-        let is_of_server = is_bencoded && from.is_some_and(|from| self.servers.contains(&from));
-        if is_of_server || self.knocks.is_in(bytes) {
+    /// Verifies that a datagram answers a knock, and that the limit allows it.
+    pub(crate) fn admit_knock_answer(&self, bytes: &[u8]) -> Result<(), DropReason> {
+        if self.answers_knock(bytes) {
             self.take_room(HANDED_OVER_MAX)
         } else {
             Err(DropReason::Unknown)
         }
+    }
+
+    fn answers_knock(&self, datagram: &[u8]) -> bool {
+        self.knocks.iter().any(|token| token.is_in(datagram))
     }
 
     fn take_room(&self, most: u32) -> Result<(), DropReason> {
@@ -83,7 +75,7 @@ impl Tables {
     /// [`crate::fastpath::inbound`].
     #[must_use]
     pub fn expects_stun(&self, datagram: &[u8]) -> bool {
-        self.address_records.knocks.is_in(datagram)
+        self.address_records.answers_knock(datagram)
     }
 }
 

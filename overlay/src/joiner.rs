@@ -3,8 +3,8 @@
 //! The joiner contacts all addresses of the invite at the same time: those of the issuer, and those
 //! of members that relay the enrolment or answer it themselves (`members`). It continues with the
 //! first that replies. A lost message only costs a retry. If the chosen address stops replying, the
-//! joiner starts over at all of them. If none replies, it publishes a rendezvous record in the DHT,
-//! and contacts the issuer at the addresses in the issuer's reply (`rendezvous`).
+//! joiner starts over at all of them. If none replies, it calls the issuer through the DHT
+//! (`rendezvous`).
 
 mod link;
 mod login;
@@ -13,7 +13,7 @@ mod rendezvous;
 
 pub(crate) use link::{Renewal, admin_for};
 pub use login::{LoginMethod, LoginPrompt};
-pub use rendezvous::RendezvousParams;
+pub use rendezvous::{RendezvousParams, RendezvousStep};
 
 use crate::answer::open_answer;
 use crate::identity::Identity;
@@ -32,7 +32,7 @@ use members::OtherMembers;
 use nat::{Remote, SocketId};
 use rendezvous::Rendezvous;
 use std::collections::VecDeque;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::datagram::{Datagram, Enrolment, write_enrolment};
 use wire::enrolment::{self, Answer, EnrolmentRefusal, Request};
 use wire::invite::InviteRole;
@@ -49,10 +49,18 @@ pub enum JoinError {
     /// There was no reply at any address.
     #[error("no answer at any address in the invite")]
     NoAnswer,
-    /// There was no reply at any address, and the issuer did not reply to our rendezvous record in
-    /// the DHT.
+    /// There was no reply at any address, nor to our call through the DHT.
     #[error("no answer at any address in the invite, nor through the DHT")]
     NoRendezvous,
+    /// Our call was answered, but no hole could be punched.
+    #[error("the inviting machine answers through the DHT, but no datagram passes between the two")]
+    NoPath,
+    /// Our call was answered, and both NATs assign ports that the other side cannot find.
+    #[error(
+        "the inviting machine answers through the DHT, but both machines are behind NATs that use \
+         a random port for each destination, as hotspots and some providers do"
+    )]
+    HardNats,
     /// The reply is authentic but invalid.
     #[error(
         "the answer of the inviting machine is not valid: install the same version of Hopmesh on \
@@ -82,12 +90,29 @@ pub enum JoinOutput {
         /// UDP payload.
         bytes: Vec<u8>,
     },
-    /// Send a datagram to a DHT node, to learn our reflexive address.
-    Ping {
+    /// Send a probe of a hole punch.
+    Knock {
         /// Destination.
         remote: Remote,
         /// UDP payload.
         bytes: Vec<u8>,
+        /// The TTL or hop limit; `None` is the system default.
+        ttl: Option<u8>,
+    },
+    /// Open spare sockets for a hole punch. At the end of the enrolment, close all but that of
+    /// [`Joiner::punched_path`].
+    OpenSockets {
+        /// The first number.
+        first: SocketId,
+        /// Number of sockets.
+        count: u16,
+    },
+    /// Close these sockets again.
+    CloseSockets {
+        /// The first number.
+        first: SocketId,
+        /// Number of sockets.
+        count: u16,
     },
     /// Send a datagram to the multicast group on all local networks, where the issuer or another
     /// member may receive it.
@@ -135,8 +160,8 @@ pub struct Joiner {
     /// Present for a login, which also has a `link`.
     login: Option<Login>,
     members: OtherMembers,
-    /// The socket that received the issuer's reply.
-    socket: SocketId,
+    /// The remote from which the latest answer came.
+    answer_path: Option<Remote>,
     identity: Identity,
     name: Name,
     requires_exact_name: bool,
@@ -183,7 +208,7 @@ impl Joiner {
             resolved: 0,
             streams: vec![],
             rendezvous: None,
-            socket: SocketId::MAIN,
+            answer_path: None,
             identity,
             name,
             requires_exact_name,
@@ -229,35 +254,33 @@ impl Joiner {
     /// Processes an event from the DHT.
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
         if let DhtEvent::Peers(addresses) = &event {
-            let socket = self
-                .rendezvous
-                .as_ref()
-                .map_or(SocketId::MAIN, |it| it.params.socket);
-            let remote = |it: &Candidate| Remote::Udp {
-                socket,
-                address: it.socket_address(),
-            };
-            self.handle_entry_nodes(addresses.iter().map(remote));
+            self.handle_entry_nodes(addresses.iter().map(|it| it.socket_address().into()));
         }
-        let Some(rendezvous) = &mut self.rendezvous else {
-            return;
-        };
-        if rendezvous.handle_dht(event, &self.invite, now) {
-            self.next = now;
+        if let Some(rendezvous) = &mut self.rendezvous {
+            rendezvous.handle_dht(event, &self.identity, &mut self.random, now);
         }
     }
 
-    /// The socket that received the issuer's reply.
+    /// How far the joiner has got through the DHT, if it uses that.
     #[must_use]
-    pub fn socket(&self) -> SocketId {
-        self.socket
+    pub fn rendezvous_step(&self) -> Option<RendezvousStep> {
+        self.rendezvous.as_ref().map(Rendezvous::step)
+    }
+
+    /// The path of the answer, if a hole punch has opened it. The Node must continue there, with
+    /// [`crate::PeeringCommands::handle_enrolment_path`].
+    #[must_use]
+    pub fn punched_path(&self) -> Option<Remote> {
+        let opened = self.rendezvous.as_ref()?.path();
+        opened.filter(|path| self.answer_path == Some(*path))
     }
 
     /// Processes a datagram. One that is not a reply to us changes nothing.
     pub fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
         let Some(Datagram::Enrolment(message)) = Datagram::parse(bytes) else {
-            if let Some(rendezvous) = &mut self.rendezvous {
-                rendezvous.handle_datagram(bytes, remote);
+            let rendezvous = self.rendezvous.as_mut();
+            if rendezvous.is_some_and(|it| it.handle_datagram(bytes, remote, now)) {
+                self.next = now;
             }
             return;
         };
@@ -354,9 +377,7 @@ impl Joiner {
             return;
         };
 
-        if let Remote::Udp { socket, .. } = remote {
-            self.socket = socket;
-        }
+        self.answer_path = Some(remote);
         // A responder that has not proved the invite's secret needs more checks.
         if self.members.responder.is_some() {
             return self.consume_members_answer(answer, *issuer, remote, now);
@@ -499,24 +520,6 @@ impl Joiner {
         Some(remote)
     }
 
-    /// The next action that concerns the DHT, if one is due.
-    fn ask_dht(&mut self, now: Instant) -> Option<JoinOutput> {
-        let rendezvous = self.rendezvous.as_mut()?;
-        for (remote, bytes) in rendezvous.pings(&mut self.random, now) {
-            self.outputs.push_back(JoinOutput::Ping { remote, bytes });
-        }
-        self.outputs.extend(
-            rendezvous
-                .meet(&self.invite, now)
-                .into_iter()
-                .map(JoinOutput::Dht),
-        );
-        let requests = rendezvous.requests(&self.invite, &self.identity, &mut self.random, now);
-        self.outputs
-            .extend(requests.into_iter().map(JoinOutput::Dht));
-        self.outputs.pop_front()
-    }
-
     /// Returns the next action.
     pub fn poll_output(&mut self, now: Instant) -> JoinOutput {
         if let Some(output) = self.outputs.pop_front() {
@@ -545,11 +548,19 @@ impl Joiner {
             return JoinOutput::Failed(error);
         }
 
-        if let Some(output) = self.ask_dht(now) {
+        // A meeting must not close the socket of an enrolment that is under way.
+        let mut dht = None;
+        if self.is_searching()
+            && let Some(rendezvous) = &mut self.rendezvous
+        {
+            let outputs;
+            (outputs, dht) = rendezvous.poll(&self.identity, &mut self.random, now);
+            self.outputs.extend(outputs);
+        }
+        if let Some(output) = self.outputs.pop_front() {
             return output;
         }
         if now < self.next {
-            let dht = self.rendezvous.as_ref().and_then(Rendezvous::deadline);
             return JoinOutput::Wait(self.next.min(end).min(dht.unwrap_or(end)));
         }
 
@@ -571,21 +582,28 @@ impl Joiner {
         }
 
         self.transmit();
-        self.outputs
-            .pop_front()
-            .unwrap_or(JoinOutput::Wait(self.next))
+        let wait = JoinOutput::Wait(self.next.min(dht.unwrap_or(self.next)));
+        self.outputs.pop_front().unwrap_or(wait)
+    }
+
+    /// How long the joiner tries in all, as far as is known now.
+    #[must_use]
+    pub fn time_limit(&self) -> Duration {
+        self.end().0.saturating_duration_since(self.started)
     }
 
     /// When to give up, and why.
     fn end(&self) -> (Instant, JoinError) {
-        let is_in_dht = self
-            .rendezvous
-            .as_ref()
-            .is_some_and(|rendezvous| rendezvous.has_published);
-        let (end, error) = if is_in_dht {
-            (self.started + RENDEZVOUS_TIMEOUT, JoinError::NoRendezvous)
-        } else {
-            (self.started + ENROLMENT_TIMEOUT, JoinError::NoAnswer)
+        let is_in_dht = self.rendezvous_step() > Some(RendezvousStep::Entering);
+        let late = self.started + RENDEZVOUS_TIMEOUT;
+        let (end, error) = match self.rendezvous.as_ref().and_then(|it| it.failure) {
+            // Another admin of a link may be easier to reach.
+            Some(error @ JoinError::HardNats) if self.is_searching() && self.link.is_none() => {
+                (self.started, error)
+            }
+            Some(error) => (late, error),
+            None if is_in_dht => (late, JoinError::NoRendezvous),
+            None => (self.started + ENROLMENT_TIMEOUT, JoinError::NoAnswer),
         };
         match self.members.refusal() {
             // An honest responder may still be on its way: through the DHT, or in this attempt.
@@ -635,7 +653,7 @@ impl Joiner {
                     .addresses
                     .iter()
                     .map(|c| Remote::udp(c.socket_address()));
-                let met = self.rendezvous.iter().flat_map(Rendezvous::remotes);
+                let met = self.rendezvous.iter().filter_map(Rendezvous::path);
                 named
                     .chain(self.streams.iter().copied())
                     .chain(met)

@@ -10,6 +10,7 @@ mod absence;
 mod address_record_limiter;
 mod answer;
 mod app_record;
+mod call;
 mod drops;
 pub mod fastpath;
 mod forwarding;
@@ -46,7 +47,9 @@ pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
 pub use drops::{DropReason, Drops};
 pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
 pub use identity::Identity;
-pub use joiner::{JoinError, JoinOutput, Joiner, LoginMethod, LoginPrompt, RendezvousParams};
+pub use joiner::{
+    JoinError, JoinOutput, Joiner, LoginMethod, LoginPrompt, RendezvousParams, RendezvousStep,
+};
 pub use ledger::Sso;
 pub use members::{found, found_open};
 pub use nat::{

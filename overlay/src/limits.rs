@@ -2,6 +2,7 @@
 //! waits without a bound.
 
 mod broadcast;
+mod calls;
 mod certificates;
 mod clock;
 mod discovery;
@@ -12,6 +13,7 @@ mod presence;
 mod users;
 
 pub use broadcast::*;
+pub use calls::*;
 pub use certificates::*;
 pub use clock::*;
 pub use discovery::*;

@@ -88,7 +88,9 @@ pub use peering::{
     Carriers, DhtEvent, DhtRequest, DhtState, DialStreams, HopParams, ShapingParams, ShapingState,
     ShapingView,
 };
-pub(crate) use peering::{CircuitSearch, DhtPings, KeepReason, KnockToken, PeerShaping, Punching};
+pub(crate) use peering::{
+    CircuitSearch, KeepReason, KnockToken, LastMeeting, PUNCH_FIRST, PeerShaping, Punching,
+};
 pub use peering::{PeeringCommands, PeeringQueries};
 pub use presence::Presence;
 pub use presence::{MachineDetails, MachineView};

@@ -8,7 +8,7 @@ use crate::limits::{
     HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, OFFLINE_AFTER, STAGED_LIFE, STAGED_PACKETS_MAX,
     USED_SESSION_LIFE,
 };
-use crate::node::{CircuitSearch, ClockReading, KeepReason, PeerShaping, Punching};
+use crate::node::{CircuitSearch, ClockReading, KeepReason, LastMeeting, PeerShaping, Punching};
 use crate::noise::{Handshake, NoiseError};
 use crate::peers::PeerSchedule;
 use crate::runs::Runs;
@@ -163,6 +163,7 @@ pub(crate) struct Peer {
     pub(crate) path_mtu: PathMtu,
     pub(crate) shaping: PeerShaping,
     pub(crate) punching: Punching,
+    pub(crate) last_meeting: Option<LastMeeting>,
     pub(crate) circuit_search: CircuitSearch,
     pub(crate) staged: VecDeque<Staged>,
     pub(crate) shared: Arc<PeerShared>,
@@ -215,6 +216,7 @@ impl Peer {
             path_mtu: PathMtu::new(mtu_max, token_seed.rotate_left(32)),
             shaping: PeerShaping::default(),
             punching: Punching::default(),
+            last_meeting: None,
             circuit_search: CircuitSearch::new(now),
             staged: VecDeque::new(),
             shared: Arc::default(),
@@ -421,6 +423,14 @@ impl Peer {
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
             *attempts = 0;
         }
+    }
+
+    /// Starts a handshake on a path that a hole punch without a session has opened.
+    pub(crate) fn handle_opened(&mut self, remote: Remote, now: Instant) {
+        self.paths.handle_opened(remote, now);
+        self.urgent_since = Some(now);
+        self.mark_used(now);
+        self.reset_backoff(now);
     }
 
     /// Looks for a new path at once, because the one in use is gone.

@@ -148,6 +148,8 @@ pub enum Problem {
     // Connections.
     /// These peers do not answer, and no other does. A server that waits for them has no problem.
     NoPeerAnswers { machines: Vec<String> },
+    /// These machines answer through the DHT, but the NATs on both sides use random ports.
+    HardNats { machines: Vec<String> },
     /// The ML-KEM exchange with these machines fails, so they get no packets.
     PostQuantumBlocked { machines: Vec<String> },
     /// These machines are too old for ML-KEM, so they get no packets.

@@ -308,6 +308,15 @@ impl Problem {
                      shows what was tried.",
                 )
             }
+            Self::HardNats { machines } => error(format!(
+                "There is no path to {}, because the NATs on both sides use a random port for each \
+                 destination, as hotspots and some providers do.",
+                listed(machines)
+            ))
+            .remedy(
+                "Use another network on one side, enable IPv6 on both, or add a machine with a \
+                 public address.",
+            ),
             Self::DhtSilentWhileAlone => {
                 warning("The DHT, through which members find each other, does not answer either.")
                     .remedy("Allow UDP to the internet, or set `dht.bootstrap` to a DHT node.")

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use dht::{Client, Effort, Event, Item, Output};
 use ed25519_dalek::SigningKey;
 use rustix::process::{Pid, Signal, kill_process};
-use wire::bep5::{PingAnswer, write_ping};
+use wire::bencode::Value;
 
 /// Timeout for responses.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -132,18 +132,15 @@ impl Member {
 fn ping(node: &str) -> (SocketAddr, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    socket
-        .send_to(&write_ping(*b"hop!", b"abcdefghij0123456789"), node)
-        .unwrap();
+    let ping = b"d1:ad2:id20:abcdefghij0123456789e1:q4:ping2:roi1e1:t4:hop!1:y1:qe";
+    socket.send_to(ping, node).unwrap();
     let mut buffer = [0; 2048];
     let (length, from) = socket.recv_from(&mut buffer).unwrap();
     assert_eq!(from, node.parse().unwrap());
-    let answer = PingAnswer::parse(&buffer[..length]).unwrap();
-    assert_eq!(answer.transaction, *b"hop!");
-    (
-        socket.local_addr().unwrap(),
-        answer.observed.socket_address(),
-    )
+    let seen = Value(&buffer[..length]).field("ip").and_then(Value::array);
+    let [ip @ .., high, low]: [u8; 6] = seen.unwrap();
+    let seen = SocketAddr::from((ip, u16::from_be_bytes([high, low])));
+    (socket.local_addr().unwrap(), seen)
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! requests to them. Lost messages are not resent here: the Node asks again.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,8 +52,8 @@ pub(super) enum DiscoveryEvent {
     ReceivedBeacon(SocketAddr, Vec<u8>),
     /// A seed or a member's name has new addresses.
     Seed(Seed),
-    /// An event of the DHT client.
-    Dht(dht::Event),
+    /// The DHT client has resolved a name, and must run.
+    DhtResolved,
 }
 
 impl Discovery {
@@ -69,9 +69,9 @@ impl Discovery {
         directory: &StateDirectory,
     ) -> Self {
         let contacts = state::load_dht(directory);
-        let dht = dht_settings(settings, contacts.clone()).map(Dht::start);
+        let mut dht = dht_settings(settings, contacts.clone()).map(Dht::new);
         if let Some(dht) = dht
-            .as_ref()
+            .as_mut()
             .filter(|_| !settings.uplinks.exclude.is_empty())
         {
             // The first upkeep finds out whether the route to the internet may be used.
@@ -165,18 +165,12 @@ impl Discovery {
         tokio::select! {
             ReceivedBeacon { from, length, .. } = beacon => DiscoveryEvent::ReceivedBeacon(from, buffer[..length].to_vec()),
             seed = seeds.next() => DiscoveryEvent::Seed(seed),
-            event = or_pending(dht.as_mut().map(Dht::next)) => DiscoveryEvent::Dht(event),
+            () = or_pending(dht.as_mut().map(Dht::resolve)) => DiscoveryEvent::DhtResolved,
         }
     }
 
-    /// Passes an event to the Node. Saves a few DHT contacts, from which the client bootstraps
-    /// after a restart.
-    pub(super) fn handle_event(
-        &mut self,
-        event: DiscoveryEvent,
-        node: &mut Node,
-        directory: &StateDirectory,
-    ) {
+    /// Passes an event to the Node.
+    pub(super) fn handle_event(&mut self, event: DiscoveryEvent, node: &mut Node) {
         let now = clock::now();
         match event {
             DiscoveryEvent::ReceivedBeacon(from, bytes) => {
@@ -195,23 +189,37 @@ impl Discovery {
             DiscoveryEvent::Seed(seed) => node
                 .peering_mut()
                 .handle_seed(self.seeds.addresses(&seed), now),
-            DiscoveryEvent::Dht(dht::Event::ForNode(event)) => {
-                if let DhtEvent::State(state) = &event {
-                    self.state.clone_from(state);
-                }
-                node.peering_mut().handle_dht(event, now);
-            }
-            DiscoveryEvent::Dht(dht::Event::Announced(is_accepted)) => {
-                tracing::debug!(is_accepted, "announced this node in the DHT")
-            }
-            DiscoveryEvent::Dht(dht::Event::LookupEnded) => {}
+            DiscoveryEvent::DhtResolved => {}
         }
+    }
+
+    /// Runs the DHT client until it has an event for the Node, and returns whether it had one.
+    /// Saves a few contacts, from which the client bootstraps after a restart.
+    pub(super) fn run_dht(
+        &mut self,
+        send: impl Fn(SocketAddr, &[u8]),
+        node: &mut Node,
+        directory: &StateDirectory,
+    ) -> bool {
+        let Some(event) = self.dht.as_mut().and_then(|dht| dht.poll_event(send)) else {
+            return false;
+        };
+
+        let now = clock::now();
+        if let DhtEvent::State(state) = &event {
+            if state.is_entered != self.state.is_entered {
+                tracing::info!(bootstrapped = state.is_entered, "DHT");
+            }
+            self.state.clone_from(state);
+        }
+        node.peering_mut().handle_dht(event, now);
 
         if let Some(contacts) = self.contacts_to_save(now)
             && let Err(error) = state::save_dht(directory, contacts)
         {
             tracing::debug!(%error, "cannot save the DHT contacts");
         }
+        true
     }
 
     /// The DHT contacts to save now, if any.
@@ -233,15 +241,27 @@ impl Discovery {
     }
 
     /// Tells the DHT client how much the node depends on it.
-    pub(super) fn set_need(&self, need: dht::Need) {
-        self.dht.iter().for_each(|dht| dht.set_need(need));
+    pub(super) fn set_need(&mut self, need: dht::Need) {
+        self.dht.iter_mut().for_each(|dht| dht.set_need(need));
     }
 
     /// Passes a request to the DHT client.
-    pub(super) fn ask_dht(&self, request: DhtRequest) {
-        if let Some(dht) = &self.dht {
-            dht.command(request);
+    pub(super) fn ask_dht(&mut self, request: DhtRequest) {
+        if let Some(dht) = &mut self.dht {
+            dht.handle_request(request);
         }
+    }
+
+    /// Passes the response of a DHT node to the client.
+    pub(super) fn handle_dht_response(&mut self, from: SocketAddr, bytes: &[u8]) {
+        if let Some(dht) = &mut self.dht {
+            dht.handle_datagram(from, bytes);
+        }
+    }
+
+    /// When [`Self::run_dht`] has work.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.dht.as_ref()?.deadline()
     }
 
     /// The state of the DHT client, for reports.
@@ -282,7 +302,6 @@ pub(super) fn dht_settings(
     settings.dht.enabled.then_some(dht::Settings {
         bootstrap,
         contacts,
-        bind: Ipv4Addr::UNSPECIFIED,
     })
 }
 

@@ -10,7 +10,6 @@ pub(super) use rendezvous::DhtParams;
 pub(crate) use silence::Unanswered;
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -21,8 +20,8 @@ use tokio::time::sleep_until;
 use wire::{Candidate, Invite, Name, StreamUrl};
 
 use super::Prompter;
+use super::outputs::sockets;
 use super::progress::{Progress, Steps};
-use crate::discovery::dht;
 use crate::stream::Proxy;
 use names::Lookups;
 use platform::multicast::MulticastClient;
@@ -57,9 +56,8 @@ pub(super) struct Joined {
     pub(super) network: Network,
     /// The peers to connect to first, starting with the issuer.
     pub(super) contacts: Vec<Contact>,
-    /// New sockets that replace the original ones, if the issuer answered there: its NAT lets their
-    /// datagrams through.
-    pub(super) sockets: Option<Udp>,
+    /// The path to the first of them, if a hole punch has opened it. Its socket is still open.
+    pub(super) punched_path: Option<Remote>,
     /// Whether the issuer answered over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
     /// The URLs of the invite, starting with the one that has answered.
@@ -67,7 +65,7 @@ pub(super) struct Joined {
 }
 
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within
-/// 20 s, or within two minutes if a rendezvous record was published in the DHT. Tries TCP and the
+/// 20 s, or within two minutes if the DHT answers. Tries TCP and the
 /// DHT if there is no answer over UDP for a while.
 pub(super) async fn enrol(
     Transports {
@@ -106,7 +104,7 @@ pub(super) async fn enrol(
     } else {
         JOINER_DHT_AFTER
     };
-    let mut rendezvous = Rendezvous::new(dht, clock::now() + dht_after);
+    let mut rendezvous = Rendezvous::new(udp, dht, clock::now() + dht_after);
     let mut lookups = names::resolve(&invite);
 
     let mut joiner = Joiner::new(
@@ -128,12 +126,18 @@ pub(super) async fn enrol(
             JoinOutput::Transmit { remote, bytes } => {
                 if let Some(address) = remote.address() {
                     steps.report(Progress::Asking(address));
-                    rendezvous.send(udp, remote, &bytes);
+                    send(udp, remote, &bytes, None);
                 } else {
                     tcp.send(remote, bytes);
                 }
             }
-            JoinOutput::Ping { remote, bytes } => rendezvous.send(udp, remote, &bytes),
+            JoinOutput::Knock { remote, bytes, ttl } => send(udp, remote, &bytes, ttl),
+            JoinOutput::OpenSockets { first, count } => {
+                sockets(first, count).for_each(|socket| rendezvous.open_spare(socket));
+            }
+            JoinOutput::CloseSockets { first, count } => {
+                sockets(first, count).for_each(|socket| rendezvous.close_spare(socket));
+            }
             JoinOutput::Dht(request) => rendezvous.ask(request),
             JoinOutput::Group(bytes) => {
                 if lan.send(&bytes) > 0 {
@@ -141,12 +145,12 @@ pub(super) async fn enrol(
                 }
             }
             JoinOutput::Done(network, contacts) => {
-                let sockets = rendezvous.into_sockets(&joiner);
+                rendezvous.keep(joiner.punched_path());
                 let by_tcp = tcp.has_answered();
                 return Ok(Joined {
                     network: *network,
                     contacts,
-                    sockets,
+                    punched_path: joiner.punched_path(),
                     by_tcp,
                     invite_urls: tcp.into_urls(),
                 });
@@ -161,26 +165,23 @@ pub(super) async fn enrol(
                 if joiner.is_searching() {
                     let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
                     tcp.dial_if_due(joiner.addresses(), on_url, clock::now());
-                    if rendezvous.begin_if_due(&mut joiner, udp, clock::now()) {
-                        steps.report(Progress::AskingDht);
-                        // The joiner has new outputs, and `until` is outdated.
-                        continue;
-                    }
+                    rendezvous.begin_if_due(&mut joiner, clock::now());
                 }
+                if rendezvous.poll(&mut joiner) {
+                    // The joiner has new outputs, and `until` is outdated.
+                    continue;
+                }
+                steps.follow(&joiner, clock::now());
 
                 tokio::select! {
                     waited = wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, &mut lookups, until) => waited?,
                     code = prompter.next_code() => joiner.handle_grant(code?, clock::now()),
                 }
-                rendezvous.receive(&mut joiner, &mut buffers);
-                receive_udp(&mut joiner, udp, SocketId::MAIN, &mut buffers);
+                receive_udp(&mut joiner, udp, &mut rendezvous, &mut buffers);
                 receive_lan(&mut joiner, lan);
 
                 tcp.note_answer(joiner.answered_by());
-                match joiner.answered_by().and_then(|remote| remote.address()) {
-                    Some(address) => steps.answered(address),
-                    None => steps.waiting(clock::now()),
-                }
+                steps.follow(&joiner, clock::now());
             }
         }
     }
@@ -188,14 +189,20 @@ pub(super) async fn enrol(
 
 /// The error of a failed enrolment. For silence, it names the likeliest cause.
 fn explain(error: JoinError, joiner: &Joiner, tcp: &Tcp, is_login: bool) -> anyhow::Error {
-    if !matches!(error, JoinError::NoAnswer | JoinError::NoRendezvous) {
-        return error.into();
-    }
-
     let addresses = Vec::from_iter(joiner.addresses().iter().map(Candidate::socket_address));
-    match tcp.findings() {
-        findings if is_login => silence::explain_login(&findings),
-        findings => silence::explain(&addresses, &findings).into(),
+    match error {
+        JoinError::NoPath | JoinError::HardNats => silence::explain_punch(error).into(),
+        JoinError::NoAnswer | JoinError::NoRendezvous if is_login => {
+            silence::explain_login(&tcp.findings())
+        }
+        JoinError::NoRendezvous => silence::explain_call(&tcp.findings()).into(),
+        JoinError::NoAnswer => silence::explain(&addresses, &tcp.findings()).into(),
+        JoinError::Refused(_)
+        | JoinError::Unusable
+        | JoinError::Login(_)
+        | JoinError::OtherLoginPage
+        | JoinError::ProofTooLong
+        | JoinError::LoginTimeout => error.into(),
     }
 }
 
@@ -206,14 +213,17 @@ async fn wait(
     udp: &Udp,
     lan: &MulticastClient,
     tcp: &mut Tcp,
-    rendezvous: &mut Rendezvous,
+    rendezvous: &mut Rendezvous<'_>,
     lookups: &mut Lookups,
     mut deadline: Instant,
 ) -> io::Result<()> {
     let now = clock::now();
+    deadline = rendezvous
+        .deadline(joiner)
+        .map_or(deadline, |it| it.min(deadline));
     if joiner.is_searching() {
         let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
-        deadline = [tcp.dial_at(), rendezvous.begin_at(), lan_at]
+        deadline = [tcp.dial_at(), lan_at]
             .into_iter()
             .flatten()
             .fold(deadline, Ord::min);
@@ -222,26 +232,38 @@ async fn wait(
         readable = udp.readable() => readable?,
         event = tcp.next_event() => Tcp::handle_event(event, joiner),
         Some(Ok(found)) = lookups.join_next() => joiner.handle_resolved(found, clock::now()),
-        event = rendezvous.next() => {
-            if let Some(dht::Event::ForNode(event)) = event? {
-                joiner.handle_dht(event, clock::now());
-            }
-        }
+        () = rendezvous.resolve() => {}
         () = sleep_until(deadline.max(now + SLEEP_MIN).into()) => {}
     }
     Ok(())
 }
 
-/// Passes the datagrams that wait at `udp` to the joiner, which knows these sockets as `socket`.
-fn receive_udp(joiner: &mut Joiner, udp: &Udp, socket: SocketId, buffers: &mut ReceiveBuffers) {
-    for family in [Family::V4, Family::V6] {
-        let take = |address: SocketAddr, datagram: &mut [u8]| {
-            joiner.handle_datagram(datagram, Remote::Udp { socket, address }, clock::now());
-        };
+/// Sends a UDP datagram. An invite has several addresses, and some may be unreachable from here.
+fn send(udp: &Udp, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
+    if let Remote::Udp { socket, address } = remote
+        && let Err(error) = udp.send_from(socket, address, bytes, ttl)
+    {
+        tracing::trace!(%address, %error, "cannot send a datagram of the enrolment");
+    }
+}
+
+/// Passes on the datagrams that wait at the sockets.
+fn receive_udp(
+    joiner: &mut Joiner,
+    udp: &Udp,
+    rendezvous: &mut Rendezvous<'_>,
+    buffers: &mut ReceiveBuffers,
+) {
+    let families = [Family::V4, Family::V6];
+    let spares = rendezvous.spares().into_iter().map(|it| (it, Family::V4));
+    for (socket, family) in spares.chain(families.map(|it| (SocketId::MAIN, it))) {
         // Sockets report ICMP errors for earlier datagrams. The next read continues.
-        let _received = udp.receive(SocketId::MAIN, family, buffers, take);
-        // A joiner expects nothing on this socket, but unread datagrams would end every sleep at
-        // once.
+        let _received = udp.receive(socket, family, buffers, |address, datagram| {
+            rendezvous.deliver(joiner, Remote::Udp { socket, address }, datagram);
+        });
+    }
+    // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
+    for family in families {
         let _stray = udp.receive(TEST, family, buffers, |_, _| {});
     }
 }

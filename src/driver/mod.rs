@@ -316,10 +316,7 @@ impl Driver {
             // The workers have ended, so the interface is gone.
             InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
-            InputKind::Discovery(event) => {
-                self.discovery
-                    .handle_event(event, node, self.files.directory())
-            }
+            InputKind::Discovery(event) => self.discovery.handle_event(event, node),
             InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
             InputKind::Network => {
                 // Packets may be leaving through an excluded interface, so this comes first.
@@ -360,6 +357,7 @@ impl Driver {
                     self.node.handle_slow(input, remote, clock::now());
                 }
                 ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
+                ToNode::Dht(from, bytes) => self.discovery.handle_dht_response(from, &bytes),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);
                     self.node

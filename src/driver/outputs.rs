@@ -7,6 +7,7 @@ use crate::worker::ToWorker;
 use overlay::state::StateFile;
 use overlay::{HostedGuests, Output, SocketId};
 use platform::clock;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 impl Driver {
@@ -35,7 +36,6 @@ impl Driver {
                 }
                 Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
                 Output::Beacon(bytes) => self.discovery.beacon(&bytes),
-                Output::Dht(_) if !self.reach.uplinks().allows_ipv4_internet() => {}
                 Output::Dht(request) => self.discovery.ask_dht(request),
                 Output::Dial(to) => self.dial(to),
                 Output::CloseStream(number) => self.reach.close_stream(number),
@@ -101,6 +101,7 @@ impl Driver {
                 Output::AppRecords(records) => self.set_app_records(records),
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
                 Output::Event(event) => self.handle_node_event(event),
+                Output::Wait(..) if self.run_dht() => {}
                 Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
             }
         }
@@ -113,6 +114,17 @@ impl Driver {
         if has_packets {
             self.shared.wake_first();
         }
+    }
+
+    /// Runs the DHT client until it has an event for the Node. Returns whether it had one.
+    fn run_dht(&mut self) -> bool {
+        let send = |to: SocketAddr, query: &[u8]| {
+            if self.reach.allows(to.into()) {
+                self.shared.send_to_dht(to, query);
+            }
+        };
+        self.discovery
+            .run_dht(send, &mut self.node, self.files.directory())
     }
 
     fn dial(&self, to: overlay::StreamAddress) {
@@ -182,6 +194,6 @@ impl Driver {
     }
 }
 
-fn sockets(first: SocketId, count: u16) -> impl Iterator<Item = SocketId> {
+pub(super) fn sockets(first: SocketId, count: u16) -> impl Iterator<Item = SocketId> {
     (first.0..first.0.saturating_add(count)).map(SocketId)
 }

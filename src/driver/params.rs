@@ -18,6 +18,7 @@ pub(super) fn make_node(
     network: &Network,
     test_port: u16,
 ) -> Node {
+    let issuer = loaded.contacts.first().map(|contact| contact.node);
     let params = Params {
         identity: loaded.identity,
         network: loaded.network,
@@ -59,6 +60,10 @@ pub(super) fn make_node(
     node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
     node.peering_mut().handle_invite_urls(loaded.invite_urls);
+    if let Some((issuer, path)) = issuer.zip(loaded.punched_path) {
+        node.peering_mut()
+            .handle_enrolment_path(issuer, path, clock::now());
+    }
     node.logins_mut().restore(loaded.logins, clock::now());
     node.naming_mut().handle_offers(loaded.offers, clock::now());
 

@@ -8,6 +8,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use overlay::limits::RENDEZVOUS_TIMEOUT;
+use overlay::{Joiner, RendezvousStep};
+
 /// Interval between reports that there is no answer yet.
 const STILL_WAITING_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -26,10 +29,16 @@ pub enum Progress {
     LookingOnLan,
     /// The node looks for the issuer of its invite in the DHT.
     AskingDht,
+    /// It has called the issuer there, and tries for this long in all.
+    Calling(Duration),
+    /// The call was answered, and both machines punch a hole.
+    Punching,
+    /// One of them searches for the other's port.
+    SearchingPort,
     /// The node at this address has answered.
     Answered(SocketAddr),
-    /// There is no answer yet, this long after the start.
-    StillWaiting(Duration),
+    /// There is no answer yet, this long after the start. The second time is the limit.
+    StillWaiting(Duration, Duration),
     /// A person must do this for a login. Unlike the other steps, it must be shown.
     Prompt(super::Instruction),
 }
@@ -44,8 +53,17 @@ impl fmt::Display for Progress {
             Self::Dialling(url) => write!(f, "contacting {url} …"),
             Self::LookingOnLan => f.write_str("searching the local network …"),
             Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
+            Self::Calling(limit) => {
+                let limit = limit.as_secs();
+                write!(f, "calling it through the DHT, for up to {limit} s …")
+            }
+            Self::Punching => f.write_str("it has answered; opening a path through the NATs …"),
+            Self::SearchingPort => f.write_str("searching for a port that the NATs let through …"),
             Self::Answered(remote) => write!(f, "{remote} answered"),
-            Self::StillWaiting(waited) => write!(f, "no answer after {} s …", waited.as_secs()),
+            Self::StillWaiting(waited, limit) => {
+                let [waited, limit] = [waited, limit].map(Duration::as_secs);
+                write!(f, "no answer after {waited} s of at most {limit} s …")
+            }
             Self::Prompt(instruction) => f.write_str(&instruction.lines.join(" ")),
         }
     }
@@ -83,8 +101,29 @@ impl<F: FnMut(&Progress)> Steps<F> {
         (self.on_progress)(step);
     }
 
+    /// Reports how far a joiner has got.
+    pub(super) fn follow(&mut self, joiner: &Joiner, now: Instant) {
+        if let Some(address) = joiner.answered_by().and_then(|remote| remote.address()) {
+            return self.answered(address);
+        }
+        let limit = joiner.time_limit();
+        let step = joiner
+            .rendezvous_step()
+            .filter(|_| self.next_wait.is_some());
+        match step {
+            None => {}
+            Some(RendezvousStep::Entering) => self.report(Progress::AskingDht),
+            Some(RendezvousStep::Calling) => self.report(Progress::Calling(RENDEZVOUS_TIMEOUT)),
+            Some(RendezvousStep::Punching) => self.report(Progress::Punching),
+            Some(RendezvousStep::Searching) => self.report(Progress::SearchingPort),
+        }
+        if step < Some(RendezvousStep::Punching) {
+            self.waiting(limit, now);
+        }
+    }
+
     /// Reports the first answer.
-    pub(super) fn answered(&mut self, remote: SocketAddr) {
+    fn answered(&mut self, remote: SocketAddr) {
         if self.next_wait.take().is_some() {
             self.reported.insert(Progress::Asking(remote));
             (self.on_progress)(&Progress::Answered(remote));
@@ -92,12 +131,11 @@ impl<F: FnMut(&Progress)> Steps<F> {
     }
 
     /// Reports that there is no answer yet, if it is time to do so.
-    pub(super) fn waiting(&mut self, now: Instant) {
+    fn waiting(&mut self, limit: Duration, now: Instant) {
         if self.next_wait.is_some_and(|at| now >= at) {
             self.next_wait = Some(now + STILL_WAITING_INTERVAL);
-            (self.on_progress)(&Progress::StillWaiting(
-                now.saturating_duration_since(self.started),
-            ));
+            let waited = now.saturating_duration_since(self.started);
+            (self.on_progress)(&Progress::StillWaiting(waited, limit));
         }
     }
 }
@@ -122,20 +160,20 @@ mod tests {
         for s in 0..=11 {
             steps.report(Progress::Asking(a));
             steps.report(Progress::Asking(b));
-            steps.waiting(start + Duration::from_secs(s));
+            steps.waiting(Duration::from_secs(20), start + Duration::from_secs(s));
         }
         for s in 12..=40 {
             steps.answered(b);
             steps.report(Progress::Asking(b));
-            steps.waiting(start + Duration::from_secs(s));
+            steps.waiting(Duration::from_secs(20), start + Duration::from_secs(s));
         }
         assert_eq!(
             reported,
             [
                 "contacting 192.0.2.1:7 …",
                 "contacting 192.0.2.2:7 …",
-                "no answer after 5 s …",
-                "no answer after 10 s …",
+                "no answer after 5 s of at most 20 s …",
+                "no answer after 10 s of at most 20 s …",
                 "192.0.2.2:7 answered",
             ]
         );

@@ -345,6 +345,10 @@ impl Reachability {
             candidates.extend(both.filter_map(|ip| Candidate::new((*ip, udp.port()).into())));
         }
 
+        let sources = platform::mark::addresses_to_internet().into_iter();
+        let sources = sources.filter(|ip| self.uplinks.may_advertise(*ip));
+        let sources = sources.filter_map(|ip| Candidate::new((ip, udp.port()).into()));
+        node.peering_mut().handle_sources(sources.collect());
         node.peering_mut()
             .handle_candidates(candidates, clock::now());
     }

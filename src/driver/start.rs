@@ -216,7 +216,7 @@ impl<D: Device> Opened<D> {
             directory,
             loaded,
             network_name,
-            mut udp,
+            udp,
             interface,
             underlay,
             host,
@@ -254,14 +254,8 @@ impl<D: Device> Opened<D> {
 
                 let local = underlay.local_addresses(&name).await?;
                 let local = local.into_iter().map(|address| address.ip).collect();
-                let may_move = params.settings.listen.port == 0;
                 let dht = dht_settings(&params.settings, state::load_dht(&directory));
-                let dht = dht.map(|settings| DhtParams {
-                    settings,
-                    underlay: underlay.clone(),
-                    local,
-                    may_move,
-                });
+                let dht = dht.map(|settings| DhtParams { settings, local });
 
                 let tcp = params.settings.stream.enabled;
                 let proxy = http_proxy::select(&params.settings.stream, &directory);
@@ -273,7 +267,7 @@ impl<D: Device> Opened<D> {
                     dht,
                 };
 
-                let (loaded, sockets) = join(
+                join(
                     &directory,
                     &params,
                     invite,
@@ -282,13 +276,7 @@ impl<D: Device> Opened<D> {
                     &others,
                     on_progress,
                 )
-                .await?;
-
-                if let Some(sockets) = sockets {
-                    state::save_port(&directory, sockets.port());
-                    udp = sockets;
-                }
-                loaded
+                .await?
             }
             (None, None) => {
                 on_progress(&Progress::Creating(network_name.to_string()));
@@ -541,7 +529,7 @@ async fn join(
     reached: &Reached,
     others: &[consent::OtherNetwork],
     on_progress: impl FnMut(&Progress),
-) -> Result<(Loaded, Option<Udp>)> {
+) -> Result<Loaded> {
     consent::check_beside(reached, others, |it| {
         consent::check_network(&invite, it, &params.settings)
     })?;
@@ -552,7 +540,7 @@ async fn join(
     let Joined {
         network,
         contacts,
-        sockets,
+        punched_path,
         by_tcp,
         invite_urls,
     } = enrol::enrol(
@@ -580,14 +568,12 @@ async fn join(
     )?;
     state::save_invite_urls(directory, &invite_urls)?;
 
-    Ok((
-        Loaded {
-            by_tcp,
-            invite_urls,
-            ..fresh(identity, network, contacts)
-        },
-        sockets,
-    ))
+    Ok(Loaded {
+        by_tcp,
+        punched_path,
+        invite_urls,
+        ..fresh(identity, network, contacts)
+    })
 }
 
 fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded {
@@ -608,5 +594,6 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         offers: vec![],
         invite_urls: vec![],
         by_tcp: false,
+        punched_path: None,
     }
 }

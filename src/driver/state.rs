@@ -181,6 +181,8 @@ pub(super) struct Loaded {
     pub(super) invite_urls: Vec<StreamUrl>,
     /// Whether this machine has just joined over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
+    /// The path to the issuer, if this machine has just joined through a punched hole.
+    pub(super) punched_path: Option<overlay::Remote>,
 }
 
 /// The store's name and category for a state file of `overlay`.
@@ -238,6 +240,7 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         offers: load_offers(directory)?,
         invite_urls: load_invite_urls(directory),
         by_tcp: false,
+        punched_path: None,
     }))
 }
 

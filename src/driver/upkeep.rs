@@ -11,7 +11,11 @@ use crate::discovery::dht::Need;
 impl Driver {
     /// When the control loop acts next if nothing happens.
     pub(super) fn deadline(&self) -> Instant {
-        let others = [self.services.deadline(), self.reach.deadline()];
+        let others = [
+            self.services.deadline(),
+            self.reach.deadline(),
+            self.discovery.deadline(),
+        ];
         let deadline = others
             .into_iter()
             .flatten()

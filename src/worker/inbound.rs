@@ -157,6 +157,9 @@ impl<D: Device> Worker<D> {
             }
             Inbound::Answer(bytes) => self.shared.send(remote, &bytes),
             Inbound::WireGuard => self.take_wireguard(tables, range, remote, buffers),
+            Inbound::Drop(DropReason::Unknown) => {
+                self.take_unknown(&received.bytes()[range], remote)
+            }
             Inbound::Drop(reason) => self.shared.drops.count(reason),
         }
         None
@@ -192,6 +195,16 @@ impl<D: Device> Worker<D> {
             self.notify_node(ToNode::Stun(from, datagram.to_vec()));
         } else {
             self.shared.drops.count(DropReason::Unknown);
+        }
+    }
+
+    /// Passes a datagram of no known type to the DHT client, if that waits for it.
+    fn take_unknown(&self, datagram: &[u8], remote: Remote) {
+        match remote.address() {
+            Some(from) if self.shared.dht_responses.take(datagram) => {
+                self.notify_node(ToNode::Dht(from, datagram.to_vec()));
+            }
+            Some(_) | None => self.shared.drops.count(DropReason::Unknown),
         }
     }
 

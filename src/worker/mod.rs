@@ -74,6 +74,8 @@ pub(crate) enum ToNode {
     Slow(SlowInput, Remote),
     /// A datagram that may be the answer of a STUN server.
     Stun(SocketAddr, Vec<u8>),
+    /// The response to a query of the DHT client.
+    Dht(SocketAddr, Vec<u8>),
     /// A packet for the peer at this position, which has no session.
     Packet(Option<usize>, Vec<u8>),
     /// A broadcast or multicast packet of a local program.
@@ -113,6 +115,8 @@ pub(crate) struct Shared {
     pub(crate) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
     pub(crate) asks_stun: bool,
+    /// The responses that the DHT client waits for.
+    dht_responses: dht::ExpectedResponses,
     /// Whether workers may use real-time priority.
     is_realtime: bool,
     /// The WireGuard guests of this machine.
@@ -156,6 +160,7 @@ impl Shared {
             to_worker,
             devices: Arc::new(Devices::new(workers)?),
             internet: OnceLock::new(),
+            dht_responses: dht::ExpectedResponses::default(),
             asks_stun: !settings.stun.servers.is_empty(),
             is_realtime: settings.interface.realtime,
             stun_budget: Mutex::new(stun::budget()),
@@ -190,6 +195,14 @@ impl Shared {
     /// Sends a datagram. Failures are counted.
     pub(crate) fn send(&self, remote: Remote, bytes: &[u8]) {
         self.send_with_ttl(remote, bytes, None);
+    }
+
+    /// Sends a query of the DHT client. Many referrals are unreachable, so a failure is no drop.
+    pub(crate) fn send_to_dht(&self, to: SocketAddr, query: &[u8]) {
+        self.dht_responses.add(query);
+        if let Err(error) = self.udp.send(to, query) {
+            tracing::trace!(%to, %error, "a DHT query could not be sent");
+        }
     }
 
     /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too

@@ -60,6 +60,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "hopmesh-overlay",
         "overlay",
         &[
+            "hopmesh-dht",
             "hopmesh-ledger",
             "hopmesh-nat",
             "hopmesh-policy",
@@ -75,6 +76,7 @@ pub(crate) const CRATES: &[Crate] = &[
         "hopmesh-sim",
         "tests/sim",
         &[
+            "hopmesh-dht",
             "hopmesh-hostile",
             "hopmesh-ledger",
             "hopmesh-overlay",

@@ -134,6 +134,40 @@ impl SealKey {
         Some(text)
     }
 
+    /// Seals a text with its length in front, and pads the result to `length` bytes.
+    pub(crate) fn seal_padded(
+        &self,
+        nonce: [u8; NONCE_LENGTH],
+        text: &[u8],
+        length: usize,
+    ) -> Vec<u8> {
+        let mut padded = (text.len() as u16).to_le_bytes().to_vec();
+        padded.extend(text);
+        let room = length - NONCE_LENGTH - TAG_LENGTH;
+        assert!(
+            padded.len() <= room,
+            "a record has few candidates, so it must fit"
+        );
+        padded.resize(room, 0);
+        self.seal(nonce, &padded)
+    }
+
+    /// Opens the output of [`SealKey::seal_padded`].
+    pub(crate) fn open_padded(&self, bytes: &[u8]) -> Result<Vec<u8>, AddressRecordError> {
+        let padded = self.open(bytes).ok_or(AddressRecordError::Seal)?;
+        let (length, rest) = padded
+            .split_first_chunk::<LENGTH_LENGTH>()
+            .ok_or(AddressRecordError::Malformed)?;
+        let length = usize::from(u16::from_le_bytes(*length));
+        let (text, padding) = rest
+            .split_at_checked(length)
+            .ok_or(AddressRecordError::Malformed)?;
+        if padding.iter().any(|&byte| byte != 0) {
+            return Err(AddressRecordError::Malformed);
+        }
+        Ok(text.to_vec())
+    }
+
     /// Whether [`SealKey::open`] would succeed. For unauthenticated datagrams: it allocates
     /// nothing, and rejects input longer than the sealed record of an ask.
     #[must_use]
@@ -209,30 +243,19 @@ impl AddressRecord {
         if bytes.len() != SEALED_ADDRESS_RECORD_LENGTH && bytes.len() != SEALED_ASK_LENGTH {
             return Err(AddressRecordError::Seal);
         }
-        let text = key.open(bytes).ok_or(AddressRecordError::Seal)?;
-        let (length, rest) = text
-            .split_first_chunk::<LENGTH_LENGTH>()
-            .ok_or(AddressRecordError::Malformed)?;
-        let length = usize::from(u16::from_le_bytes(*length));
-        let (signed, padding) = rest
-            .split_at_checked(length)
-            .ok_or(AddressRecordError::Malformed)?;
-        if padding.iter().any(|&byte| byte != 0) {
-            return Err(AddressRecordError::Malformed);
-        }
-        Self::verify(signed, network)
+        Self::verify(&key.open_padded(bytes)?, network)
     }
 
     /// Seals the address record. The nonce must be fresh and random.
     #[must_use]
     pub fn seal(&self, key: &SealKey, nonce: [u8; NONCE_LENGTH]) -> Vec<u8> {
-        self.seal_padded(key, nonce, SEALED_ADDRESS_RECORD_LENGTH)
+        key.seal_padded(nonce, &self.bytes, SEALED_ADDRESS_RECORD_LENGTH)
     }
 
     /// Seals the address record for an ask, padded so that the answer is half as long.
     #[must_use]
     pub fn seal_ask(&self, key: &SealKey, nonce: [u8; NONCE_LENGTH]) -> Vec<u8> {
-        self.seal_padded(key, nonce, SEALED_ASK_LENGTH)
+        key.seal_padded(nonce, &self.bytes, SEALED_ASK_LENGTH)
     }
 
     /// The signed content.
@@ -254,18 +277,6 @@ impl AddressRecord {
             body,
             bytes: bytes.to_vec(),
         })
-    }
-
-    fn seal_padded(&self, key: &SealKey, nonce: [u8; NONCE_LENGTH], length: usize) -> Vec<u8> {
-        let mut text = (self.bytes.len() as u16).to_le_bytes().to_vec();
-        text.extend(&self.bytes);
-        let room = length - NONCE_LENGTH - TAG_LENGTH;
-        assert!(
-            text.len() <= room,
-            "an address record has few candidates, so it must fit"
-        );
-        text.resize(room, 0);
-        key.seal(nonce, &text)
     }
 }
 

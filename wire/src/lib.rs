@@ -13,7 +13,7 @@
 pub mod address;
 pub mod address_record;
 pub mod bencode;
-pub mod bep5;
+pub mod call;
 pub mod cbor;
 pub mod certificate;
 pub mod checksum;

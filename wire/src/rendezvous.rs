@@ -2,7 +2,7 @@
 //! exchange a few bytes.
 //!
 //! The store is a DHT. BEP 44 stores a value under an Ed25519 key, and BEP 5 stores addresses under
-//! a 20-byte hash. Most of these keys are derived from a secret and the day. An observer therefore
+//! a 20-byte hash. These keys are derived from a secret and the day. An observer therefore
 //! sees new, random keys every day and cannot link them to a network or node.
 //!
 //! This module only derives keys. Every holder of the secret can write to a slot, so values must be
@@ -63,41 +63,8 @@ impl Slot {
     /// The slot for a member's address record on a given day.
     #[must_use]
     pub fn of_address_record(secret: &NetworkSecret, day: u64, node: &NodeId) -> Self {
-        Self::derived(
-            secret.bytes(),
-            &[b"hopmesh slot of hint ", &day.to_le_bytes(), &node.0],
-        )
-    }
-
-    /// The slot for the address record that the holder of an invite leaves for the issuer.
-    #[must_use]
-    pub fn to_issuer(invite_secret: &[u8; 16]) -> Self {
-        Self::derived(invite_secret, &[b"hopmesh slot to issuer"])
-    }
-
-    /// The slot for the address record that the issuer of an invite leaves for the holder. The
-    /// record answers the holder's record, so it is sealed with [`SealKey::answer_to`] the nonce of
-    /// that record.
-    #[must_use]
-    pub fn to_joiner(invite_secret: &[u8; 16]) -> Self {
-        Self::derived(invite_secret, &[b"hopmesh slot to joiner"])
-    }
-
-    /// Like [`Slot::to_issuer`], for a member that answers while the issuer is off. All members
-    /// know the MAC key, so they must not share a slot with the issuer.
-    #[must_use]
-    pub fn to_member(invite_mac_key: &[u8; 32]) -> Self {
-        Self::derived(invite_mac_key, &[b"hopmesh slot to issuer"])
-    }
-
-    /// Like [`Slot::to_joiner`], for the answer of that member.
-    #[must_use]
-    pub fn from_member(invite_mac_key: &[u8; 32]) -> Self {
-        Self::derived(invite_mac_key, &[b"hopmesh slot to joiner"])
-    }
-
-    fn derived(secret: &[u8], label: &[&[u8]]) -> Self {
-        let mut slot = derive(secret, &label.concat());
+        let label: [&[u8]; 3] = [b"hopmesh slot of hint ", &day.to_le_bytes(), &node.0];
+        let mut slot = derive(secret.bytes(), &label.concat());
         let derived = Self {
             seed: derive(&slot, b"hopmesh slot seed"),
             seal: SealKey::derived(&slot, b"hopmesh slot seal"),
@@ -158,9 +125,6 @@ mod tests {
             Slot::of_address_record(&secret(3), 5, &b),
             Slot::of_address_record(&secret(3), 6, &a),
             Slot::of_address_record(&secret(4), 5, &a),
-            Slot::to_issuer(&[3; 16]),
-            Slot::to_joiner(&[3; 16]),
-            Slot::to_joiner(&[4; 16]),
         ];
         let keys: BTreeSet<_> = slots
             .iter()

@@ -8,6 +8,7 @@ use minicbor::bytes::ByteVec;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use wire::address_record::{self, AddressRecord, AddressRecordBody, SealKey};
+use wire::call::{self, Call};
 use wire::control::{
     CircuitEnd, DIGESTS_MAX, FOUND_MAX, HAVE_ENTRIES_MAX, HaveEntry, MEASURE_LENGTH_MIN, Message,
     ROUTE_MAX, RangeDigest, ShardReport, WANT_KEYS_MAX,
@@ -181,6 +182,7 @@ fn documented_constants_match_the_code() {
             "ADDRESS_RECORD_CANDIDATES_MAX",
             address_record::ADDRESS_RECORD_CANDIDATES_MAX,
         ),
+        ("CALL_CANDIDATES_MAX", call::CALL_CANDIDATES_MAX),
         ("VALUE_LENGTH_MAX", rendezvous::VALUE_LENGTH_MAX),
         ("MAC_LENGTH", mac::MAC_LENGTH),
         ("COOKIE_NONCE_LENGTH", mac::COOKIE_NONCE_LENGTH),
@@ -592,30 +594,36 @@ fn slot_labels(label: &dyn Fn(&str) -> &'static str) {
     let derived = |secret: &[u8], name: &str, parts: &[&[u8]]| {
         secret::derive(secret, &[label(name).as_bytes(), &parts.concat()].concat())
     };
-    for (expected, slot) in [
-        (
-            derived(&SECRET, "slot of address record", &[&day, &a.0]),
-            Slot::of_address_record(&secret, 12_345, &a),
-        ),
-        (
-            derived(&INVITE_SECRET, "slot to issuer", &[]),
-            Slot::to_issuer(&INVITE_SECRET),
-        ),
-        (
-            derived(&INVITE_SECRET, "slot to joiner", &[]),
-            Slot::to_joiner(&INVITE_SECRET),
-        ),
-    ] {
-        assert_eq!(&derived(&expected, "slot seed", &[]), slot.seed());
-        let sealed = slot.seal_key().seal([7; 12], b"text");
-        let seal_key = derived(&expected, "slot seal key", &[]);
-        assert_eq!(open(&seal_key, &sealed), b"text");
-        let answer = slot.seal_key().answer_to(&[8; 12]).seal([7; 12], b"text");
-        assert_eq!(
-            open(&derived(&seal_key, "slot answer key", &[&[8; 12]]), &answer),
-            b"text"
-        );
-    }
+    let expected = derived(&SECRET, "slot of address record", &[&day, &a.0]);
+    let slot = Slot::of_address_record(&secret, 12_345, &a);
+    assert_eq!(&derived(&expected, "slot seed", &[]), slot.seed());
+    let sealed = slot.seal_key().seal([7; 12], b"text");
+    let seal_key = derived(&expected, "slot seal key", &[]);
+    assert_eq!(open(&seal_key, &sealed), b"text");
+
+    assert_eq!(
+        derived(&network().0, "slot of calls", &[&day, &a.0]),
+        call::slot(&network(), &a, 12_345)
+    );
+    let call = Call {
+        node: NodeId(root().verifying_key().to_bytes()),
+        id: 1,
+        unix_s: 2,
+        profile: NatProfile::default(),
+        candidates: vec![],
+        public: None,
+        answers: None,
+    };
+    let sealed = call.seal(&network(), &root(), &call::key(&INVITE_SECRET), [7; 12]);
+    let text = open(&derived(&INVITE_SECRET, "call key", &[]), &sealed);
+    let length = usize::from(u16::from_le_bytes([text[0], text[1]]));
+    let parts: Vec<ByteVec> = cbor::decode(&text[2..2 + length]).unwrap();
+    let signed = [label("call signature").as_bytes(), &network().0, &parts[0]].concat();
+    assert_eq!(
+        credential::verify_signature(&call.node.0, &signed, &parts[1]),
+        Ok(())
+    );
+
     assert_eq!(
         derived(&SECRET, "rendezvous", &[&day])[..20],
         rendezvous::rendezvous(&secret, 12_345)

@@ -87,7 +87,8 @@ mod tests {
             err: &mut err,
         };
         for waited_s in [5, 10] {
-            line.show(&Progress::StillWaiting(Duration::from_secs(waited_s)));
+            let [waited, limit] = [waited_s, 20].map(Duration::from_secs);
+            line.show(&Progress::StillWaiting(waited, limit));
         }
         drop(line);
         String::from_utf8(err).unwrap()

@@ -296,7 +296,9 @@ pub fn begin_enrolment(invite: &str, socket: &UdpSocket) -> usize {
                 }
             }
             JoinOutput::Wait(_) | JoinOutput::Done(..) | JoinOutput::Failed(_) => return 0,
-            JoinOutput::Ping { .. }
+            JoinOutput::Knock { .. }
+            | JoinOutput::OpenSockets { .. }
+            | JoinOutput::CloseSockets { .. }
             | JoinOutput::Group(_)
             | JoinOutput::Dht(_)
             | JoinOutput::Prompt(_)
@@ -309,14 +311,17 @@ fn enrol(mut joiner: Joiner, socket: &UdpSocket) -> (Network, Vec<Contact>, Vec<
     let mut last = vec![];
     loop {
         match joiner.poll_output(Instant::now()) {
-            JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
+            JoinOutput::Transmit { remote, bytes } => {
                 let address = remote.address().expect("the remote must be a UDP address");
                 // The invite may contain addresses of both families, and the socket supports only
                 // one.
                 let _sent = socket.send_to(&bytes, address);
                 last = bytes;
             }
-            JoinOutput::Group(_)
+            JoinOutput::Knock { .. }
+            | JoinOutput::OpenSockets { .. }
+            | JoinOutput::CloseSockets { .. }
+            | JoinOutput::Group(_)
             | JoinOutput::Dht(_)
             | JoinOutput::Prompt(_)
             | JoinOutput::Renewed(_) => {}

@@ -114,11 +114,9 @@ pub fn inbound(tables: &Tables, datagram: &mut [u8], remote: Remote) -> Inbound 
             slow(tables.address_records.admit(&message), datagram, remote)
         }
         Some(Datagram::WireGuard) => Inbound::WireGuard,
-        // A datagram of no known type may be the answer of a server that we have queried.
+        // A datagram of no known type may be the answer to a knock.
         None => slow(
-            tables
-                .address_records
-                .admit_server(remote.address(), datagram),
+            tables.address_records.admit_knock_answer(datagram),
             datagram,
             remote,
         ),

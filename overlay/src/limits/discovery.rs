@@ -1,4 +1,4 @@
-//! The limits and durations of discovery: beacons, asks, the DHT and rendezvous records.
+//! The limits and durations of discovery: beacons, asks and the DHT.
 
 use std::time::Duration;
 use wire::address::BlockSize;
@@ -60,49 +60,14 @@ pub const DHT_EARLIER_PUT_PAUSE: Duration = Duration::from_secs(400);
 pub const DHT_LOOKUPS_MAX: usize = 4;
 /// A DHT lookup without a reported end is treated as finished after this long.
 pub const DHT_LOOKUP_TIME: Duration = Duration::from_secs(30);
-/// DHT nodes that are asked for our reflexive address: enough for a majority of two out of three.
-pub const DHT_PINGED_MAX: usize = 3;
-/// Interval of these queries. They also keep a NAT's mapping open, which lasts only 30 s on the
-/// worst devices.
+/// Interval at which DHT nodes are asked for our reflexive address. That also keeps a NAT's mapping
+/// open, which lasts only 30 s on the worst devices.
 pub const DHT_PING_INTERVAL: Duration = Duration::from_secs(25);
-/// Invites for which an admin looks for rendezvous records: the most recent ones are in use, and
-/// each lookup takes some 50 datagrams.
-pub const RENDEZVOUS_POINTS_MAX: usize = 4;
-/// Rendezvous records are looked up more often for this long after an invite was created or its
-/// admin started: the user may be setting up the new machine.
-pub const NEW_INVITE_TIME: Duration = Duration::from_secs(600);
-/// The interval during that time and while a joiner is present: as long as a lookup takes.
-pub const NEW_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval afterwards. It fits into [`RENDEZVOUS_TIMEOUT`], which is how long a joiner waits.
-pub const OLD_INVITE_POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// Minimum time between two rendezvous records: DHT nodes limit how much an address stores.
-pub const RENDEZVOUS_PUT_PAUSE: Duration = Duration::from_secs(5);
-/// Addresses of a joiner to which openers are sent: enough for two NATs and both address families.
-pub const OPENER_ADDRESSES_MAX: usize = 4;
-/// Interval between openers: NATs keep an unanswered mapping for 20 s or more, and an opener may be
-/// lost.
-pub const OPENER_INTERVAL: Duration = Duration::from_secs(2);
-/// Openers continue for this long after a joiner's latest record, which it renews every
-/// [`JOINER_REPUBLISH_INTERVAL`]. By then, the joiner has read our reply or never will.
-pub const OPENERS_TIME: Duration = Duration::from_secs(30);
-/// TTLs of the first openers, in order: high enough to pass our own NATs, and too low to reach the
-/// joiner's, which may block a sender after an unexpected packet. If these do not help, later
-/// openers have a normal TTL.
-pub const OPENER_TTLS: [u8; 6] = [2, 4, 2, 4, 2, 4];
-/// Openers for all joiners with one invite: enough for ten joiners that wait in vain. A holder of
-/// the invite cannot cause more.
-pub const OPENERS_PER_INVITE_MAX: u32 = 4000;
-/// A joiner starts to use the DHT after this long without a reply: three attempts at each address.
-pub const JOINER_DHT_AFTER: Duration = Duration::from_secs(2);
-/// Interval at which a joiner looks for the issuer's reply in the DHT: both NATs stay open for only
-/// a few seconds.
-pub const JOINER_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval at which a joiner renews its rendezvous record, so that the issuer keeps sending
-/// openers.
-pub const JOINER_REPUBLISH_INTERVAL: Duration = Duration::from_secs(20);
-/// A joiner accepts replies to this many of its latest rendezvous records.
-pub const RENDEZVOUS_RECORDS_MAX: usize = 3;
-/// A joiner that has published a rendezvous record gives up after this long.
+/// A joiner starts to use the DHT after this long without a reply, which is longer than most round
+/// trips.
+pub const JOINER_DHT_AFTER: Duration = Duration::from_millis(400);
+/// A joiner that has entered the DHT gives up after this long: a round of the slowest listener's
+/// polls, and a meeting.
 pub const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(120);
 /// A peer is absent after this long without an answer and without a reason to expect one. By then
 /// it has ignored six initiations.
@@ -112,9 +77,11 @@ pub const ABSENT_AFTER: Duration = Duration::from_secs(60);
 pub const ABSENT_INITIATION_EVERY: u32 = 53;
 /// An absent peer that knocks can find is dialled over TCP in one of this many rounds.
 pub const ABSENT_DIAL_EVERY: usize = 17;
-/// While another member searches for an absent peer, we do one of this many lookups in the DHT,
-/// about one an hour. It is a prime, so that these lookups use all secrets in turn.
-pub const ABSENT_LOOKUP_EVERY: usize = 11;
+/// Searches in the DHT become rare after this many, about 40 minutes. A peer that returns calls us.
+pub const FREQUENT_SEARCHES: usize = 12;
+/// From then on, or while another member searches for an absent peer, one of this many searches takes
+/// place: one in 95 minutes, so records do not expire in between. It is a prime, so that these lookups use all secrets in turn.
+pub const ABSENT_LOOKUP_EVERY: usize = 19;
 /// Pause between requests for a circuit to an absent peer, while no link of any node changes. A peer
 /// that returns changes some, and also requests a circuit itself.
 pub const ABSENT_CIRCUIT_RETRY: Duration = Duration::from_secs(600);

@@ -24,8 +24,8 @@ pub const RANKED_PATIENCE: Duration = Duration::from_secs(8);
 /// A joiner that a member other than the issuer has refused looks for another responder for this
 /// long.
 pub const REFUSAL_DOUBT_TIME: Duration = Duration::from_secs(10);
-/// A joiner also looks for other members in the DHT after this long: the issuer of a new invite has
-/// answered by then.
+/// A joiner's call is also for other members after this long: the issuer has normally answered by
+/// then.
 pub const STAND_IN_AFTER: Duration = Duration::from_secs(15);
 /// An admin waits this long before it confirms or refuses a machine, so that the records of other
 /// uses arrive first.

@@ -17,6 +17,7 @@
 //!   `stream` uses TCP where UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long
 //!   our NAT keeps mappings, and `ping` answers the user. `shaping` decides which packets the
 //!   workers shape.
+//! * `calls` meets peers and joiners through the DHT, when no member can introduce them.
 //! * This node's own addresses: `reachability`.
 //! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises
 //!   our links, and `endpoints` our DNS names and URLs. `older_peers` avoids nodes that cannot read
@@ -26,6 +27,7 @@
 //! Peering must not call the Node's other components: [`Context`] contains everything that it reads
 //! from them, and [`PeeringOutput`] lists its effects.
 
+mod calls;
 mod circuit;
 mod commands;
 mod connections;
@@ -52,16 +54,17 @@ mod timers;
 mod transport;
 mod vwires;
 
+pub(crate) use calls::LastMeeting;
 pub use circuit::relay::HopParams;
 pub(crate) use circuit::search::CircuitSearch;
 pub(crate) use connections::KeepReason;
-pub(crate) use discovery::DhtPings;
+pub use dht::session::{Event as DhtEvent, Request as DhtRequest, State as DhtState};
+pub use discovery::Carriers;
 pub(crate) use discovery::knocks::KnockToken;
 #[cfg(test)]
 pub(super) use discovery::{AddressRecordSource, Received};
-pub use discovery::{Carriers, DhtEvent, DhtRequest, DhtState};
 pub(super) use handshake::initiator::handle_cookie_reply;
-pub(crate) use punching::Punching;
+pub(crate) use punching::{PUNCH_FIRST, Punching};
 pub(crate) use shaping::{PathTerms, PeerShaping};
 pub use shaping::{ShapingParams, ShapingState, ShapingView};
 
@@ -81,6 +84,7 @@ use crate::node::naming::Naming;
 use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::vwire::Vwires;
+use calls::Calls;
 use circuit::Circuits;
 use circuit::relay::Relay;
 use connections::ConnectionManager;
@@ -133,6 +137,7 @@ pub(super) struct Peering {
     pub(super) pings: Pings,
     pub(super) prober: Prober,
     pub(super) shaping: ShapingParams,
+    calls: Calls,
     circuits: Circuits,
     keepalive: Keepalive,
     puncher: Puncher,

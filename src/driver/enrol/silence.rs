@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use overlay::JoinError;
 use platform::mark::source_towards;
 use wire::address::{BlockSize, is_internet};
 
@@ -26,6 +27,26 @@ pub(super) struct Streams {
 pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams) -> Unanswered {
     let source_for = |remote: SocketAddr| source_towards(remote.ip());
     Unanswered(describe(addresses, streams, source_for))
+}
+
+/// Explains why a call through the DHT had no answer. UDP leaves this network, so the cause is
+/// probably at the other end.
+pub(super) fn explain_call(streams: &Streams) -> Unanswered {
+    let failure = streams.failure.as_ref().map(|it| format!(" ({it})"));
+    Unanswered(format!(
+        "no answer, not even through the DHT{}: check that the inviting machine is running and \
+         online, and that the invite is still open. Without an open port, that machine needs the \
+         DHT too, and a later version than 0.3",
+        failure.unwrap_or_default()
+    ))
+}
+
+/// Adds the remedy to the error of a hole punch.
+pub(super) fn explain_punch(error: JoinError) -> Unanswered {
+    Unanswered(format!(
+        "{error}. Any one of these helps: join from another network, enable IPv6 on both sides, or \
+         add a machine with a public address first"
+    ))
 }
 
 /// Explains the silence during a login. Any member may answer its link.

@@ -152,7 +152,9 @@ impl Membership {
                     self.push(MembershipOutput::Transmit { remote, bytes })
                 }
                 JoinOutput::Group(_)
-                | JoinOutput::Ping { .. }
+                | JoinOutput::Knock { .. }
+                | JoinOutput::OpenSockets { .. }
+                | JoinOutput::CloseSockets { .. }
                 | JoinOutput::Dht(_)
                 | JoinOutput::Prompt(_)
                 | JoinOutput::Renewed(_) => {}

@@ -375,7 +375,11 @@ impl Membership {
                     login.state = Renewal::Running(Some(prompt));
                     continue;
                 }
-                JoinOutput::Group(_) | JoinOutput::Ping { .. } | JoinOutput::Dht(_) => continue,
+                JoinOutput::Group(_)
+                | JoinOutput::Knock { .. }
+                | JoinOutput::OpenSockets { .. }
+                | JoinOutput::CloseSockets { .. }
+                | JoinOutput::Dht(_) => continue,
                 JoinOutput::Wait(until) => return login.next = Some(until),
                 JoinOutput::Renewed(user) => Renewal::Done(user),
                 JoinOutput::Failed(error) => Renewal::Failed(error),

@@ -167,11 +167,11 @@ impl Membership {
         self.responders.stand_ins = invites.map(|invite| invite.terms().id).collect();
     }
 
-    /// The invites whose joiners we meet in the DHT instead of their issuers, with their MAC keys.
-    pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
+    /// The issuers and MAC keys of the invites whose joiners we meet in the DHT in their place.
+    pub(crate) fn stand_ins(&self) -> impl Iterator<Item = (NodeId, [u8; 32])> + '_ {
         self.responders
             .stand_ins
             .iter()
-            .filter_map(|id| Some((*id, self.mac_key(id)?)))
+            .filter_map(|id| Some((self.answerable(id)?.maker, self.mac_key(id)?)))
     }
 }

@@ -31,6 +31,11 @@ impl PeeringCommands<'_> {
         );
     }
 
+    /// Sets the addresses from which this machine sends to the internet, with our port.
+    pub fn handle_sources(&mut self, sources: Vec<Candidate>) {
+        self.node.peering.prober.handle_sources(sources);
+    }
+
     /// Call it when the machine reaches the internet through another interface or address, or an
     /// interface may no longer be used. Paths for which `is_allowed` is false end at once.
     pub fn handle_uplink_change(&mut self, is_allowed: impl Fn(Remote) -> bool, now: Instant) {
@@ -56,10 +61,10 @@ impl PeeringCommands<'_> {
         }
     }
 
-    /// Handles a report of our address from a STUN server or a DHT node.
+    /// Handles a report of our address from a STUN server.
     pub fn handle_observation(&mut self, server: SocketAddr, observed: SocketAddr, now: Instant) {
-        self.node.with_prober(
-            |prober, context| prober.handle_server_report(server, observed, context, now),
+        self.node.with_peering(
+            |peering, context| peering.handle_observation(server, observed, context, now),
             now,
         );
     }
@@ -114,6 +119,8 @@ impl PeeringCommands<'_> {
         connected
             .into_iter()
             .for_each(|node| self.node.disconnect(node, now));
+        self.node
+            .with_peering(|peering, context| peering.handle_move(context, now), now);
         self.node.naming.renew_services(now);
     }
 }
@@ -316,6 +323,17 @@ impl PeeringCommands<'_> {
         );
     }
 
+    /// Continues on the path that this machine's enrolment has punched to a member. If it starts at
+    /// a spare socket, the Node takes that over.
+    pub fn handle_enrolment_path(&mut self, member: NodeId, path: Remote, now: Instant) {
+        if let (Some(peer), Remote::Udp { socket, .. }) =
+            (self.node.transport.peers.get_mut(&member), path)
+        {
+            peer.punching.adopt(socket);
+            peer.handle_opened(path, now);
+        }
+    }
+
     /// Sets the carriers for address records. Without any, this node sends no records but still
     /// answers asks.
     pub fn handle_carriers(&mut self, carriers: Carriers, now: Instant) {
@@ -378,15 +396,7 @@ impl PeeringCommands<'_> {
     pub fn handle_dht(&mut self, event: DhtEvent, now: Instant) {
         self.node.membership.handle_dht(&event, now);
         self.node.with_peering(
-            |peering, context| {
-                if let Some(opened) =
-                    peering
-                        .discovery
-                        .handle_dht(event, peering.prober.reachability(), context, now)
-                {
-                    peering.route_record(opened, context, now);
-                }
-            },
+            |peering, context| peering.handle_dht(event, context, now),
             now,
         );
     }

@@ -18,7 +18,6 @@
 //! * `dht` decides when to publish and look up records in the DHT.
 //! * `entry_node` lets the joiners and admins of an open network find each other.
 //! * `knocks` finds out cheaply whether an absent peer has returned.
-//! * `rendezvous` helps joiners that reach no member of the network.
 
 mod asks;
 mod beacons;
@@ -26,12 +25,10 @@ mod dht;
 pub(super) mod discovered;
 mod entry_node;
 pub(super) mod knocks;
-mod rendezvous;
 
-pub(crate) use dht::DhtPings;
-pub use dht::{DhtEvent, DhtRequest, DhtState};
-
-use super::{Context, PeeringOutput, Reachability};
+use self::dht::{Addresses, Dht};
+use super::calls::Situation;
+use super::{Context, DhtEvent, DhtRequest, PeeringOutput, Reachability};
 use crate::address_record_limiter::{AddressRecordLimiter, opens};
 use crate::drops::DropReason;
 use crate::limits::{ADDRESS_RECORD_LIMITS, SEARCH_PAUSES};
@@ -41,12 +38,10 @@ use crate::random::Random;
 use crate::secrets::Secrets;
 use asks::AddressQueries;
 use beacons::Beacons;
-use dht::Dht;
 use discovered::DiscoveredPeers;
 use entry_node::EntryNode;
-use knocks::Knocks;
+use knocks::{KnockToken, Knocks};
 use nat::{Remote, SocketId, Topology, distinct};
-use rendezvous::RendezvousPoints;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -119,7 +114,6 @@ pub(crate) struct Discovery {
     pub(super) knocks: Knocks,
     dht: Dht,
     entry_node: EntryNode,
-    rendezvous_points: RendezvousPoints,
 }
 
 impl Discovery {
@@ -139,18 +133,30 @@ impl Discovery {
             knocks: Knocks::default(),
             dht: Dht::default(),
             entry_node: EntryNode::default(),
-            rendezvous_points: RendezvousPoints::default(),
         }
     }
 
-    /// The datagrams of discovery that workers accept.
-    pub(super) fn limiter(&self) -> AddressRecordLimiter {
+    /// The datagrams of discovery that workers accept, and the answers to the knocks of meetings.
+    pub(super) fn limiter(&self, of_meetings: &KnockToken) -> AddressRecordLimiter {
         AddressRecordLimiter {
             asks: self.ask_keys.clone(),
             answers: self.asks.answer_keys().cloned().collect(),
-            servers: self.dht.servers.clone(),
-            knocks: self.knocks.token.clone(),
+            knocks: [self.knocks.token.clone(), of_meetings.clone()],
             handed_over: self.handed_over.clone(),
+        }
+    }
+
+    /// The facts on which calls depend.
+    pub(super) fn situation<'a>(
+        &self,
+        reachability: &'a Reachability,
+        topology: &'a Topology,
+    ) -> Situation<'a> {
+        Situation {
+            reachability,
+            topology,
+            has_dht: self.carriers.dht && self.dht.state.is_entered,
+            awaits_link: self.entry_node.awaits_joiners,
         }
     }
 
@@ -192,7 +198,6 @@ impl Discovery {
         self.asks.restart(now);
         self.dht.restart(carriers.dht, now);
         self.handle_addresses(reachability, context, now);
-        self.rendezvous_points.restart(now);
     }
 
     /// Restarts discovery after a change of network or addresses.
@@ -220,8 +225,7 @@ impl Discovery {
         now: Instant,
     ) {
         if self.carriers.dht {
-            self.dht.candidates = reachability.own_side(context, now).candidates;
-            self.dht.stream = reachability.stream_port;
+            self.dht.addresses = Addresses::of(reachability, context, now);
         }
     }
 
@@ -291,20 +295,12 @@ impl Discovery {
     ) -> Option<Opened> {
         match event {
             DhtEvent::State(state) => self.dht.handle_state(state, now),
-            DhtEvent::Put { seed, nodes } => {
-                self.dht.handle_put(&seed, nodes);
-                self.rendezvous_points.handle_put(&seed, nodes);
-            }
+            DhtEvent::Put { seed, nodes } => self.dht.handle_put(&seed, nodes),
             DhtEvent::Got { seed } => self.dht.end_lookup(&seed),
             DhtEvent::Value { seed, bytes } => {
-                // The value belongs either to the rendezvous of an invite, or to a missing peer.
-                if !self
-                    .rendezvous_points
-                    .handle_value(&seed, &bytes, context, now)
-                {
-                    return self.dht.handle_value(&seed, &bytes, context);
-                }
+                return self.dht.handle_value(&seed, &bytes, context);
             }
+            DhtEvent::Confirmed { .. } | DhtEvent::Observed { .. } => {}
             DhtEvent::Peers(addresses) => {
                 self.entry_node.open_nat_for(&addresses, context);
                 if self.carriers.dht && context.transport.peers.is_alone() {
@@ -315,17 +311,6 @@ impl Discovery {
             }
         }
         None
-    }
-
-    /// Handles a DHT node's answer. Returns that node's address and the address at which it sees
-    /// us.
-    pub(super) fn handle_server_answer(
-        &mut self,
-        bytes: &[u8],
-        from: Remote,
-    ) -> Option<(SocketAddr, Candidate)> {
-        let server = from.address()?;
-        Some((server, self.dht.pings.take_answer(bytes, server)?))
     }
 
     /// Sends the records and queries that are due.
@@ -351,8 +336,6 @@ impl Discovery {
         if self.dht.state.is_entered {
             self.dht
                 .handle_timeout(reachability, topology, context, now);
-            self.rendezvous_points
-                .handle_timeout(&self.dht.candidates, reachability, context, now);
             if context.members.is_open() || context.membership.is_entry_node() {
                 let port = self.dht.public_port(reachability, now);
                 self.entry_node
@@ -377,16 +360,11 @@ impl Discovery {
             .dht
             .then(|| self.dht.deadline(reachability, context, now))
             .flatten();
-        let is_entered = self.carriers.dht && self.dht.state.is_entered;
-        let rendezvous = is_entered
-            .then(|| self.rendezvous_points.deadline(&self.dht.candidates, now))
-            .flatten();
 
         [
             self.beacons.deadline(peers, now),
             self.asks.deadline(peers),
             dht,
-            rendezvous,
         ]
         .into_iter()
         .flatten()
@@ -414,7 +392,9 @@ fn own_address_record(
     let is_wanted =
         |candidate: &&Candidate| is_near && !context.is_inside(candidate.socket_address());
     let local = reachability.local.iter().filter(is_wanted).copied();
-    let others = reachability.own_side(context, now).candidates;
+    let side = reachability.own_side(context, now);
+    // Behind a NAT with a port per destination, the public address is no candidate.
+    let others = side.candidates.into_iter().chain(side.public);
     let body = AddressRecordBody {
         node: context.own,
         noise_key: context.identity.noise_key(),

@@ -14,7 +14,8 @@
 
 mod attempt;
 
-pub(super) use attempt::{PUNCH_FIRST, Puncher, handle_ping, handle_pong};
+pub(crate) use attempt::PUNCH_FIRST;
+pub(super) use attempt::{Puncher, handle_ping, handle_pong};
 
 use super::{Context, Prober, Reachability};
 use crate::drops::DropReason;
@@ -135,6 +136,11 @@ impl Punching {
             .map(|running| running.first_socket)
             .into_iter()
             .chain(self.held)
+    }
+
+    /// Takes over the spare socket of a path that an enrolment has punched.
+    pub(super) fn adopt(&mut self, socket: SocketId) {
+        self.held = (socket != SocketId::MAIN).then_some(socket);
     }
 
     /// Gives up the current request, and waits before the next.

@@ -44,7 +44,9 @@ pub(crate) struct Reachability {
     pub(in crate::node) advertised: Vec<Candidate>,
     /// Addresses of the machine's own interfaces, and those from its configuration.
     pub(super) local: Vec<Candidate>,
-    /// Those of them, with IPv4, that it had when a peer last answered.
+    /// The addresses from which it sends to the internet. A temporary IPv6 address is only here.
+    sources: Vec<Candidate>,
+    /// The local addresses, with IPv4, that it had when a peer last answered.
     local_at_contact: Vec<Candidate>,
     /// External addresses that a router forwards to us.
     pub(in crate::node) mapped: Vec<Candidate>,
@@ -74,6 +76,14 @@ impl Reachability {
             public: self.public(now),
             predicted: self.seen.predicted(now),
         }
+    }
+
+    /// The description of our side in a call. A firewall opens only for the address from which we
+    /// send, so that one must be in it.
+    pub(super) fn side_for_calls(&self, context: &Context<'_>, now: Instant) -> Side {
+        let own = self.mapped.iter().chain(&self.sources).chain(&self.local);
+        let outside = own.filter(|it| !context.is_inside(it.socket_address()));
+        crate::call::own_side(outside.copied(), self.profile, &self.seen, now)
     }
 
     /// Our public address, even if only one observer has reported it.

@@ -6,10 +6,10 @@ use super::handshake::initiator::{self, Answered};
 use super::punching::{self, PunchRequest};
 use super::reachability::is_for_tests;
 use super::{
-    Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator, InterfaceMtu,
-    Keepalive, LinkStates, PathTerms, Peering, PeeringOutput, Pings, Prober, Puncher, Reachability,
-    Relay, Responder, Roster, SessionTable, ShapingParams, Staging, Streams, Transport, Vwires,
-    connections, path_mtu, secrecy, session, steps,
+    Calls, Circuits, ConnectionManager, Context, DhtEvent, DiscoveredPeers, Discovery, Initiator,
+    InterfaceMtu, Keepalive, LinkStates, PathTerms, Peering, PeeringOutput, Pings, Prober, Puncher,
+    Reachability, Relay, Responder, Roster, SessionTable, ShapingParams, Staging, Streams,
+    Transport, Vwires, connections, path_mtu, secrecy, session, steps,
 };
 use crate::drops::{DropReason, Drops};
 use crate::limits::STREAM_PORT;
@@ -20,6 +20,7 @@ use crate::peer::Peer;
 use crate::random::Random;
 use crate::tables::{Routes, Tables};
 use nat::{Remote, Side};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::{Message, StreamRequest};
@@ -42,6 +43,7 @@ impl Peering {
             connections: ConnectionManager::new(now),
             vwires: Vwires::default(),
             pings: Pings::default(),
+            calls: Calls::default(),
             circuits: Circuits::default(),
             prober: Prober::new(params.test_port),
             shaping: ShapingParams::default(),
@@ -100,7 +102,7 @@ impl Peering {
             mac1_keys: self.responder.mac1_keys.clone(),
             handshake_limiter: self.responder.limiter.clone(),
             response_is_long: Responder::response_is_long(own),
-            address_records: Arc::new(self.discovery.limiter()),
+            address_records: Arc::new(self.discovery.limiter(&self.calls.meetings.token)),
             traffic_alarm: transport.traffic_alarm.clone(),
             invites: Arc::new(membership.invite_keys().collect()),
         }
@@ -124,8 +126,7 @@ impl Peering {
             punching::restart(&mut context.transport.peers, now);
             self.keepalive.restart(now);
             self.streams.handle_local_change();
-            self.discovery
-                .restart(self.prober.reachability(), context, now);
+            self.handle_move(context, now);
         }
         self.prober.update(context, now);
         self.route_changes(context, now);
@@ -153,6 +154,13 @@ impl Peering {
             self.link_states
                 .handle_change(&mut context.transport.peers, now);
         }
+        if changes.public_ip {
+            // Our NAT has lost its mappings, and those of our peers expect the old address.
+            self.calls.handle_move(now);
+            for peer in context.transport.peers.matching_mut(Peer::is_connected) {
+                peer.paths.handle_local_change(now);
+            }
+        }
         if changes.address_record {
             self.discovery
                 .handle_addresses(self.prober.reachability(), context, now);
@@ -173,26 +181,76 @@ impl Peering {
         }
     }
 
-    /// Handles the answer to a knock, or that of a DHT node, which contains our public address.
-    pub(crate) fn handle_server_answer(
+    /// Handles an event from the DHT.
+    pub(crate) fn handle_dht(&mut self, event: DhtEvent, context: &mut Context<'_>, now: Instant) {
+        let reachability = self.prober.reachability();
+        let topology = self.link_states.topology();
+        let situation = self.discovery.situation(reachability, topology);
+        match &event {
+            DhtEvent::Observed { node, address } => {
+                return self.handle_observation((*node).into(), (*address).into(), context, now);
+            }
+            DhtEvent::Value { seed, bytes } => {
+                let puncher = &mut self.puncher;
+                self.calls
+                    .handle_value(*seed, bytes, situation, puncher, context, now);
+            }
+            DhtEvent::Confirmed { tag, ip } => {
+                self.calls
+                    .meetings
+                    .handle_confirmed(*tag, (*ip).into(), now);
+            }
+            DhtEvent::State(state) if state.is_entered && !situation.has_dht => {
+                self.calls.handle_move(now);
+            }
+            DhtEvent::State(_)
+            | DhtEvent::Peers(_)
+            | DhtEvent::Put { .. }
+            | DhtEvent::Got { .. } => {}
+        }
+
+        if let Some(opened) = self.discovery.handle_dht(event, reachability, context, now) {
+            self.route_record(opened, context, now);
+        }
+    }
+
+    /// Handles a report of our address from a STUN server or a DHT node.
+    pub(crate) fn handle_observation(
+        &mut self,
+        server: SocketAddr,
+        observed: SocketAddr,
+        context: &mut Context<'_>,
+        now: Instant,
+    ) {
+        self.streams.note_answer(server.into());
+        self.prober
+            .handle_server_report(server, observed, context, now);
+        self.route_changes(context, now);
+    }
+
+    /// Handles the answer to a knock.
+    pub(crate) fn handle_knock_answer(
         &mut self,
         bytes: &[u8],
         remote: Remote,
         context: &mut Context<'_>,
         now: Instant,
     ) {
+        let peers = &mut context.transport.peers;
         if self.discovery.knocks.is_answer(bytes) {
-            return knocks::handle_answer(remote, &mut context.transport.peers, now);
+            knocks::handle_answer(remote, peers, now);
+        } else {
+            self.calls
+                .meetings
+                .handle_response(bytes, remote, peers, now);
         }
-        let Some((server, observed)) = self.discovery.handle_server_answer(bytes, remote) else {
-            return context.transport.count_drop(DropReason::Unknown);
-        };
-        self.streams.note_answer(remote);
-        self.prober
-            .handle_server_report(server, observed.socket_address(), context, now);
-        self.route_changes(context, now);
+    }
+
+    /// The machine may be in another network now.
+    pub(crate) fn handle_move(&mut self, context: &mut Context<'_>, now: Instant) {
+        self.calls.handle_move(now);
         self.discovery
-            .handle_addresses(self.prober.reachability(), context, now);
+            .restart(self.prober.reachability(), context, now);
     }
 
     /// Handles a response. If it answers one of our initiations, carry out the outputs, and then
@@ -259,6 +317,7 @@ impl Peering {
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
+        peer.last_meeting = None;
         let (path, is_new) = session::establish(peer, remote, now);
         if let Some(observed) = self.circuits.take_stranger(remote) {
             peer.paths.handle_observed(&observed);

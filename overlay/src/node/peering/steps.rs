@@ -18,6 +18,8 @@ pub(super) enum Step {
     Limiter,
     /// Look for members.
     Discovery,
+    /// Listen, call and punch.
+    Calls,
     /// Find out how other nodes reach us.
     Reachability,
     /// Measure how long our NAT keeps mappings.
@@ -47,9 +49,10 @@ pub(super) enum Step {
 }
 
 /// The steps of a round, in order.
-pub(super) const ROUND: [Step; 12] = [
+pub(super) const ROUND: [Step; 13] = [
     Step::Limiter,
     Step::Discovery,
+    Step::Calls,
     Step::Reachability,
     Step::Keepalive,
     Step::Streams,

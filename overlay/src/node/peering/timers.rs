@@ -24,6 +24,7 @@ impl Peering {
                     .deadline(self.prober.reachability(), context, now),
                 WaitReason::Discovery,
             ),
+            due(self.calls.deadline(), WaitReason::Discovery),
             due(self.prober.deadline(), WaitReason::Reach),
             due(
                 self.keepalive.deadline(self.prober.reachability()),
@@ -75,6 +76,11 @@ impl Peering {
                     context,
                     now,
                 );
+            }
+            Step::Calls => {
+                let situation = self.discovery.situation(reachability, topology);
+                self.calls
+                    .handle_timeout(situation, &mut self.puncher, context, now);
             }
             Step::Reachability => {
                 self.prober.handle_timeout(topology, context, now);

@@ -254,9 +254,9 @@ impl Node {
             ),
             // Workers process all other types themselves.
             Some(_) => self.drops.count(DropReason::Unknown),
-            // The answers of the servers that we query have none of our types.
+            // The answers to our knocks have none of our types.
             None => self.with_peering(
-                |peering, context| peering.handle_server_answer(bytes, remote, context, now),
+                |peering, context| peering.handle_knock_answer(bytes, remote, context, now),
                 now,
             ),
         }

@@ -10,6 +10,7 @@ pub use advice::describe_nat;
 
 use super::PeerView;
 use crate::limits::STREAM_PORT;
+use crate::node::LastMeeting;
 use crate::node::StatusQueries;
 use crate::node::peering::endpoints;
 use crate::node::{ShapingState, ShapingView};
@@ -424,9 +425,13 @@ impl StatusQueries<'_> {
         // Collect the facts about both sides, from which the reason and the advice follow.
         let netcheck = self.netcheck(now);
         let topology = self.node.peering.link_states.topology();
+        // The records of a missing peer may describe the place that it has left.
+        let meeting = peer.and_then(|peer| peer.meeting(now));
+        let addresses = meeting.map_or(&targets, |it| &it.theirs.candidates);
+        let recorded = || Some(topology.state(node)?.profile);
         let theirs = Side {
-            profile: topology.state(node).map(|state| state.profile),
-            has_ipv6: targets.iter().any(is_global_ipv6),
+            profile: meeting.map(|it| it.theirs.profile).or_else(recorded),
+            has_ipv6: addresses.iter().any(is_global_ipv6),
             ..Side::default()
         };
         let situation = Situation {
@@ -448,6 +453,7 @@ impl StatusQueries<'_> {
         // List what we have tried, and when we try again.
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
+        attempts.extend(meeting.map(|meeting| call_attempt(meeting, now)));
         let escalation = peer.map(|peer| &peer.punching.escalation);
         attempts.extend(
             escalation
@@ -576,6 +582,18 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
         vec![]
     };
     (attempts, Some(next.saturating_duration_since(now)))
+}
+
+/// The hole punch after a call through the DHT.
+fn call_attempt(meeting: &LastMeeting, now: Instant) -> WhyAttempt {
+    let punch = meeting.search.unwrap_or(nat::Strategy::Plain);
+    WhyAttempt {
+        strategy: format!("call through the DHT, then {punch}"),
+        probes: meeting.knocks,
+        took: meeting.lasted,
+        result: "only the call got through".to_owned(),
+        ago: now.saturating_duration_since(meeting.began),
+    }
 }
 
 /// Attempts at hole punching, latest first.

@@ -76,8 +76,16 @@ impl StatusQueries<'_> {
             .then_some(Problem::ClockBeforeCredentials { early_s })
     }
 
-    /// Reports that no peer answers, unless this machine is a server that waits for them.
+    /// Reports the peers that answer our calls in vain. Otherwise reports that no peer answers,
+    /// unless this machine is a server that waits for them.
     fn silence(self, now: Instant) -> Option<Problem> {
+        let missing = self.node.transport.peers.missing();
+        let cut_off = missing.filter(|peer| peer.meeting(now).is_some_and(|it| it.was_hopeless));
+        let machines: Vec<String> = cut_off.map(|peer| self.name(peer)).collect();
+        if !machines.is_empty() {
+            return Some(Problem::HardNats { machines });
+        }
+
         let silent = self.silent_peers(now);
         let machines: Vec<String> = silent.iter().map(ToString::to_string).collect();
         (!machines.is_empty() && !self.waits_for_others())

@@ -1,6 +1,6 @@
 //! Discovery by address records alone, and the limits of their effect.
 
-use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, ping_answer, tell};
+use super::lab::{Flight, GROUP, Lab, Store, enter_dht, entered, tell};
 use crate::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS,
     ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
@@ -164,11 +164,7 @@ fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
             .handle_dht(DhtEvent::State(entered()), now);
     });
     lab.run(600 * SECOND);
-    assert!(
-        lab.sent
-            .iter()
-            .all(|flight| stage(flight).is_none() && flight.bytes[0] != b'd')
-    );
+    assert!(lab.sent.iter().all(|flight| stage(flight).is_none()));
     assert!(lab.machines.iter().all(|machine| machine.dht.is_empty()));
 }
 
@@ -682,38 +678,16 @@ fn foreign_values_in_a_slot_are_ignored() {
 }
 
 #[test]
-fn only_queried_dht_nodes_can_report_our_address() {
+fn dht_nodes_are_asked_for_our_address_and_report_it() {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
     lab.run(SECOND);
-    let pings: Vec<Flight> = lab
-        .sent
-        .iter()
-        .filter(|f| f.bytes[0] == b'd')
-        .cloned()
-        .collect();
-    assert_eq!(pings.len(), 3);
-    let answer = |ping: &Flight, from: Remote| Flight {
-        from,
-        ..ping_answer(ping, "55.1.2.3:7000".parse().unwrap())
-    };
-    let stranger = Remote::udp("15.0.0.1:6881".parse().unwrap());
-    lab.arrive(&answer(&pings[0], stranger));
-    assert_eq!(lab.drops(0, DropReason::Unknown), 1);
-    lab.arrive(&answer(&pings[0], pings[1].to));
-    assert_eq!(
-        lab.drops(0, DropReason::Unknown),
-        2,
-        "an answer with another server's transaction must be dropped"
-    );
-    lab.arrive(&answer(&pings[0], pings[0].to));
-    lab.arrive(&answer(&pings[0], pings[0].to));
-    assert_eq!(
-        lab.drops(0, DropReason::Unknown),
-        3,
-        "a duplicate answer must be dropped"
-    );
-    lab.arrive(&answer(&pings[1], pings[1].to));
+    assert!(lab.machines[0].dht.contains(&DhtRequest::Ping));
+
+    let address = "55.1.2.3:7000".parse().unwrap();
+    for &node in &entered().contacts[..2] {
+        tell(&mut lab, 0, DhtEvent::Observed { node, address });
+    }
     let seen = lab.view(0).candidates;
     assert!(
         seen.iter().any(|c| c.to_string() == "55.1.2.3:7000"),

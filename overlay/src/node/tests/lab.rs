@@ -10,7 +10,7 @@ mod flight;
 mod machine;
 mod old;
 
-pub(crate) use dht::{Store, enter_dht, entered, ping_answer, tell};
+pub(crate) use dht::{Store, enter_dht, entered, tell};
 pub(crate) use entries::{admission, ledger_of};
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};

@@ -5,12 +5,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use mainline::Testnet;
-use overlay::DhtEvent;
-use wire::rendezvous::{Slot, rendezvous};
+use wire::rendezvous::Slot;
 use wire::{NetworkSecret, NodeId};
 
-use super::{client, get, ping, put, until};
-use crate::discovery::dht::Event;
+use super::{check_meeting, entered};
 
 /// A libtorrent node, with Debian's Python.
 struct Libtorrent {
@@ -66,7 +64,7 @@ impl Libtorrent {
     }
 
     /// The sequence number and the value that libtorrent finds for a key.
-    fn get(&mut self, public_key: &[u8; 32]) -> (u64, Vec<u8>) {
+    fn self.get(public_key: &[u8; 32]) -> (u64, Vec<u8>) {
         self.command(&format!("get {}", hex(public_key)));
         let answer = self.answer("value ");
         let (sequence, value) = answer.split_once(' ').unwrap();
@@ -98,8 +96,8 @@ fn slot() -> Slot {
 #[tokio::test]
 #[ignore = "needs libtorrent: `cargo xtask test` runs it"]
 async fn libtorrent_finds_what_we_store_among_all_nodes() {
-    // A value goes to the twenty closest nodes, which must include both libtorrent nodes.
-    const OTHER_NODES: u32 = 18;
+    // A value goes to the eight closest nodes, which must include both libtorrent nodes.
+    const OTHER_NODES: u32 = 6;
     let network = Testnet::builder(OTHER_NODES as usize).build().unwrap();
     let first = Libtorrent::start();
     let mut second = Libtorrent::start();
@@ -111,7 +109,7 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     let value: Vec<u8> = (0..=255).collect();
     // The other nodes do not lead to libtorrent, so a client misses it if they answer much sooner.
     let mut attempts = 1..10;
-    while put(&mut client(&entries), *slot().seed(), &value, 1_800_000_000).await <= OTHER_NODES {
+    while entered(&entries).await.put(*slot().seed(), &value, 1_800_000_000).await <= OTHER_NODES {
         assert!(
             attempts.next().is_some(),
             "the nodes of both implementations must accept the value"
@@ -128,54 +126,36 @@ async fn a_client_discovers_a_second_libtorrent_node_through_the_first() {
     second.command(&format!("node {}", first.address.replace(':', " ")));
     second.command("knows 1");
     second.answer("knows 1");
-    let mut a = client(std::slice::from_ref(&second.address));
-    assert_eq!(put(&mut a, *slot().seed(), b"x", 1).await, 2);
+    let mut a = entered(std::slice::from_ref(&second.address)).await;
+    assert_eq!(a.put(*slot().seed(), b"x", 1).await, 2);
     assert_eq!(second.get(&slot().public_key()), (1, b"x".to_vec()));
 }
 
 #[tokio::test]
 #[ignore = "needs libtorrent: `cargo xtask test` runs it"]
-async fn libtorrent_keeps_what_we_store_and_announce() {
+async fn libtorrent_keeps_what_we_store() {
     let libtorrent = Libtorrent::start();
     let entry = [libtorrent.address.clone()];
-    let mut a = client(&entry);
-    let mut b = client(&entry);
+    let mut a = entered(&entry).await;
+    let mut b = entered(&entry).await;
     let seed = *slot().seed();
     assert_eq!(
-        put(&mut a, seed, b"one", 1).await,
+        a.put(seed, b"one", 1).await,
         1,
         "the only node must store the value"
     );
-    assert_eq!(put(&mut b, seed, b"two", 2).await, 1);
-    assert_eq!(get(&mut a, seed).await, [b"two"]);
+    assert_eq!(b.put(seed, b"two", 2).await, 1);
+    assert_eq!(a.get(seed).await, [b"two"]);
     assert_eq!(
-        put(&mut a, seed, b"one", 1).await,
+        a.put(seed, b"one", 1).await,
         0,
         "the node must refuse a value that is not newer"
     );
-
-    let info_hash = rendezvous(&NetworkSecret::new(1, [7; 32]), 1);
-    assert!(a.command(overlay::DhtRequest::Announce {
-        info_hash,
-        port: 41_820
-    }));
-    let announced = |event: &Event| match event {
-        Event::Announced(announced) => Some(*announced),
-        _ => None,
-    };
-    assert!(until(&mut a, announced).await);
-    assert!(b.command(overlay::DhtRequest::Lookup { info_hash }));
-    let addresses = until(&mut b, |event| match event {
-        Event::ForNode(DhtEvent::Peers(addresses)) => Some(addresses.clone()),
-        _ => None,
-    });
-    assert_eq!(addresses.await[0].to_string(), "127.0.0.1:41820");
 }
 
 #[tokio::test]
 #[ignore = "needs libtorrent: `cargo xtask test` runs it"]
-async fn libtorrent_reports_the_observed_address_of_a_socket() {
+async fn two_clients_meet_at_libtorrent() {
     let libtorrent = Libtorrent::start();
-    let (ours, seen) = ping(&libtorrent.address);
-    assert_eq!(seen, ours);
+    check_meeting([std::slice::from_ref(&libtorrent.address); 2]).await;
 }

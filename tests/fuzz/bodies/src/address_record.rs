@@ -1,12 +1,12 @@
-//! Fuzzes address records and the answers of DHT nodes. An address record that opens is within its
-//! limits and seals again to the same bytes.
+//! Fuzzes address records and calls. One that opens is within its limits, and an address record
+//! seals again to the same bytes.
 
 use crate::world;
 use wire::address_record::{
     ADDRESS_RECORD_CANDIDATES_MAX, AddressRecord, SEALED_ADDRESS_RECORD_LENGTH, SEALED_ASK_LENGTH,
     SealKey,
 };
-use wire::bep5::PingAnswer;
+use wire::call::{CALL_CANDIDATES_MAX, Call, SEALED_CALL_LENGTH};
 use wire::{NetworkSecret, NodeId};
 
 /// The key that seals the corpus.
@@ -48,14 +48,12 @@ pub(crate) fn address_record(bytes: &[u8]) -> bool {
     accepted
 }
 
-pub(crate) fn bep5(bytes: &[u8]) -> bool {
-    let Some(answer) = PingAnswer::parse(bytes) else {
-        return false;
-    };
-    assert!(answer.observed.socket_address().port() != 0);
-    assert!(
-        bytes.windows(4).any(|part| part == answer.transaction),
-        "the transaction id must come from the input"
-    );
-    true
+/// Seals the bytes here, like [`address_record`].
+pub(crate) fn call(bytes: &[u8]) -> bool {
+    assert_eq!(Call::open(&key(), &world::network(), bytes), None);
+    let mut text = bytes.to_vec();
+    text.resize(SEALED_CALL_LENGTH - 28, 0);
+    let call = Call::open(&key(), &world::network(), &key().seal([6; 12], &text));
+    call.inspect(|call| assert!(call.candidates.len() <= CALL_CANDIDATES_MAX))
+        .is_some()
 }

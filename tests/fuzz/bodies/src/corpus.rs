@@ -174,10 +174,16 @@ fn datagrams() -> Vec<Seed> {
     .to_vec()
 }
 
-/// The plaintexts of sealed address records, and answers of DHT nodes.
+/// The plaintexts of sealed address records and calls.
 fn address_records() -> Vec<Seed> {
+    let key = address_record::key();
+    let node = world::node(&world::member());
+    let plaintext = |sealed: Vec<u8>| {
+        let text = key.open(&sealed).expect("the record was just sealed");
+        let length = 2 + usize::from(u16::from_le_bytes([text[0], text[1]]));
+        text[..length].to_vec()
+    };
     let text = |candidates: Vec<Candidate>, stream| {
-        let node = world::node(&world::member());
         let noise_key = NoisePublicKey([9; 32]);
         let body = AddressRecordBody {
             node,
@@ -188,32 +194,26 @@ fn address_records() -> Vec<Seed> {
         };
         let address_record = AddressRecord::sign(&body, &world::network(), &world::member())
             .expect("the record is within its limits");
-        let text = address_record::key()
-            .open(&address_record.seal(&address_record::key(), [0; 12]))
-            .expect("the record was just sealed");
-        let length = 2 + usize::from(u16::from_le_bytes([text[0], text[1]]));
-        text[..length].to_vec()
+        plaintext(address_record.seal(&key, [0; 12]))
     };
-    let ping = wire::bep5::write_ping(*b"abcd", b"abcdefghij0123456789");
-    let answer = |ip: &[u8]| {
-        [
-            b"d2:ip",
-            ip,
-            b"1:rd2:id20:abcdefghij0123456789e1:t4:abcd1:y1:re",
-        ]
-        .concat()
+    let call = |node, answers| {
+        let call = wire::call::Call {
+            node,
+            id: 7,
+            unix_s: world::NOT_BEFORE_S,
+            profile: NatProfile::default(),
+            candidates: candidates(),
+            public: candidates().pop(),
+            answers,
+        };
+        plaintext(call.seal(&world::network(), &world::member(), &key, [0; 12]))
     };
     vec![
         ("address_record", "member", text(candidates(), None)),
         ("address_record", "with-stream", text(vec![], Some(443))),
-        ("bep5", "ipv4", answer(b"6:\xc0\x00\x02\x01\xa3\x5c")),
-        (
-            "bep5",
-            "ipv6",
-            answer(b"18:\x20\x01\x0d\xb8\0\0\0\0\0\0\0\0\0\0\0\x01\xa3\x5c"),
-        ),
-        ("bep5", "refused-without-address", answer(b"0:")),
-        ("bep5", "refused-ping", ping),
+        ("call", "call", call(node, None)),
+        ("call", "answer", call(node, Some(8))),
+        ("call", "refused-signer", call(NodeId([1; 32]), None)),
     ]
 }
 

@@ -45,7 +45,7 @@ pub type Body = fn(&[u8]) -> bool;
 /// `tests/fuzz/corpus`.
 pub const TARGETS: &[(&str, Body)] = &[
     ("api", api::call),
-    ("bep5", address_record::bep5),
+    ("call", address_record::call),
     ("chain", credential::chain),
     ("claims", credential::claims),
     ("compose", compose::file),

@@ -1,5 +1,5 @@
-//! DHT policy: when to publish our address record, when to look up missing peers, and how to learn
-//! our public address from DHT nodes.
+//! DHT policy: when to publish our address record, when to look up missing peers, and when to ask
+//! DHT nodes for our public address.
 //!
 //! We publish our record in a slot of our own, which changes daily. We look up missing peers in
 //! their slots, at growing intervals. A node without any session also announces itself under the
@@ -15,135 +15,27 @@ use super::{AddressRecordSource, Opened, Received, RetrySchedule, has_helper, ow
 use crate::drops::DropReason;
 use crate::limits::{
     ABSENT_LOOKUP_EVERY, DHT_EARLIER_PUT_PAUSE, DHT_LOOKUP_TIME, DHT_LOOKUPS_MAX,
-    DHT_PING_INTERVAL, DHT_PINGED_MAX, DHT_PUT_PAUSE, DHT_REPUBLISH_INTERVAL, SEARCH_PAUSES,
+    DHT_PING_INTERVAL, DHT_PUT_PAUSE, DHT_REPUBLISH_INTERVAL, FREQUENT_SEARCHES, SEARCH_PAUSES,
     UNDATED_AFTER_SEARCHES,
 };
 use crate::node::Output;
-use crate::node::peering::{Context, PeeringOutput, Reachability};
+use crate::node::peering::{Context, DhtRequest, DhtState, Reachability};
 use crate::peer::Peer;
 use crate::peers::Peers;
-use crate::random::Random;
-use nat::{Remote, Topology};
+use nat::Topology;
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 use wire::address_record::AddressRecord;
-use wire::bep5::{NODE_ID_LENGTH, PingAnswer, TRANSACTION_LENGTH, write_ping};
 use wire::rendezvous::Slot;
 use wire::{Candidate, NetworkSecret, NodeId, rendezvous};
-
-/// A request to the DHT. Seeds are secret and must never be logged.
-#[derive(Clone, PartialEq, Eq)]
-pub enum DhtRequest {
-    /// Store a value under the Ed25519 key of this seed (BEP 44, mutable). DHT nodes delete it
-    /// after about two hours, unless it is stored again.
-    Put {
-        /// From [`wire::rendezvous::Slot::seed`].
-        seed: [u8; 32],
-        /// At most [`wire::rendezvous::VALUE_LENGTH_MAX`] bytes.
-        value: Vec<u8>,
-        /// Must grow with each new value: the time in seconds.
-        sequence: u64,
-    },
-    /// Look up the values under the key of this seed.
-    Get {
-        /// From [`wire::rendezvous::Slot::seed`].
-        seed: [u8; 32],
-    },
-    /// Announce this machine under an info hash (BEP 5).
-    Announce {
-        /// From [`wire::rendezvous::rendezvous`].
-        info_hash: [u8; 20],
-        /// Our public UDP port.
-        port: u16,
-    },
-    /// Look up machines that have announced themselves under an info hash.
-    Lookup {
-        /// From [`wire::rendezvous::rendezvous`].
-        info_hash: [u8; 20],
-    },
-    /// The machine has changed networks: resolve names again and open a new socket.
-    Refresh,
-}
-
-/// An event from the DHT. Its content is unverified.
-#[derive(Clone, PartialEq, Eq)]
-pub enum DhtEvent {
-    /// A value. There may be several for one request.
-    Value {
-        /// The seed of the request.
-        seed: [u8; 32],
-        /// The value.
-        bytes: Vec<u8>,
-    },
-    /// Addresses announced under the rendezvous key.
-    Peers(Vec<Candidate>),
-    /// The result of storing a value.
-    Put {
-        /// The seed of the request.
-        seed: [u8; 32],
-        /// Number of DHT nodes that have stored it; 0 if it failed.
-        nodes: u32,
-    },
-    /// A look-up of values has ended.
-    Got {
-        /// The seed of the request.
-        seed: [u8; 32],
-    },
-    /// The state has changed.
-    State(DhtState),
-}
-
-/// State of the DHT.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DhtState {
-    /// Whether the DHT answers.
-    pub is_entered: bool,
-    /// Number of DHT nodes that answered recently.
-    pub nodes: u32,
-    /// Some of these nodes.
-    pub contacts: Vec<SocketAddrV4>,
-}
-
-impl DhtState {
-    /// The DHT nodes to ask for our reflexive address.
-    pub(crate) fn servers(&self) -> Vec<SocketAddr> {
-        self.contacts
-            .iter()
-            .take(DHT_PINGED_MAX)
-            .map(|contact| SocketAddr::V4(*contact))
-            .collect()
-    }
-}
-
-/// The pinged DHT nodes that have not answered, by transaction.
-#[derive(Default)]
-pub(crate) struct DhtPings(BTreeMap<[u8; TRANSACTION_LENGTH], SocketAddr>);
-
-impl DhtPings {
-    /// Creates a ping to a DHT node.
-    pub(crate) fn create(&mut self, server: SocketAddr, random: &mut Random) -> Vec<u8> {
-        let transaction = random.bytes();
-        self.0.insert(transaction, server);
-        write_ping(transaction, &random.bytes::<NODE_ID_LENGTH>())
-    }
-
-    /// Handles a DHT node's answer. Returns the address at which it sees us.
-    pub(crate) fn take_answer(&mut self, bytes: &[u8], server: SocketAddr) -> Option<Candidate> {
-        let answer =
-            PingAnswer::parse(bytes).filter(|it| self.0.get(&it.transaction) == Some(&server))?;
-        self.0.remove(&answer.transaction);
-        Some(answer.observed)
-    }
-}
 
 /// Our published record, and the queries under way.
 #[derive(Default)]
 pub(super) struct Dht {
     pub(super) state: DhtState,
-    /// The addresses and stream port for our next record.
-    pub(super) candidates: Vec<Candidate>,
-    pub(super) stream: Option<u16>,
+    /// The content of our next record.
+    pub(super) addresses: Addresses,
     published: Option<Published>,
     /// When we last published our record under an undated key, and how often.
     undated_at: Option<Instant>,
@@ -155,15 +47,36 @@ pub(super) struct Dht {
     missing: BTreeMap<NodeId, RetrySchedule>,
     lookups: BTreeMap<[u8; 32], Lookup>,
     rendezvous: Option<RetrySchedule>,
-    pub(super) servers: Vec<SocketAddr>,
-    pub(super) pings: DhtPings,
     next_ping: Option<Instant>,
+}
+
+/// The parts of our record whose change is worth a publication. Behind some NATs, the public port
+/// changes with each DHT node that we query.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Addresses {
+    candidates: Vec<Candidate>,
+    public_ip: Option<IpAddr>,
+    stream: Option<u16>,
+}
+
+impl Addresses {
+    pub(super) fn of(reachability: &Reachability, context: &Context<'_>, now: Instant) -> Self {
+        let side = reachability.own_side(context, now);
+        Self {
+            candidates: side.candidates,
+            public_ip: side.public.map(|public| public.socket_address().ip()),
+            stream: reachability.stream_port,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.candidates.is_empty() && self.public_ip.is_none()
+    }
 }
 
 struct Published {
     seed: [u8; 32],
-    candidates: Vec<Candidate>,
-    stream: Option<u16>,
+    addresses: Addresses,
     day: u64,
     at: Instant,
     /// False if the DHT has reported a failure.
@@ -276,10 +189,7 @@ impl Dht {
         let secrets = context.secrets();
 
         if self.publish_due(context, now).is_some_and(|at| now >= at) {
-            let candidates = reachability.own_side(context, now).candidates;
-            let stream = reachability.stream_port;
-            self.candidates.clone_from(&candidates);
-            self.stream = stream;
+            self.addresses = Addresses::of(reachability, context, now);
             let seed = put_address_record(
                 secrets.current(),
                 day,
@@ -290,8 +200,7 @@ impl Dht {
             );
             self.published = Some(Published {
                 seed,
-                candidates,
-                stream,
+                addresses: self.addresses.clone(),
                 day,
                 at: now,
                 // `handle_put` corrects this if the DHT reports a failure.
@@ -324,10 +233,16 @@ impl Dht {
         if let Some(pace) = self.rendezvous.as_mut().filter(|pace| pace.is_due(now)) {
             let searches = pace.tries;
             pace.tried(context.random, now);
-            self.meet(reachability, context, now);
+            // Behind a NAT, an announcement helps only while the other node searches too.
+            let is_frequent = searches < FREQUENT_SEARCHES || reachability.is_anchor;
+            if is_frequent {
+                self.meet(reachability, context, now);
+            }
             // Our clock may show another day than those of the other nodes. Undated keys are the
             // last resort, because DHT nodes can recognize them on later days.
-            if searches >= UNDATED_AFTER_SEARCHES {
+            if searches >= UNDATED_AFTER_SEARCHES
+                && (is_frequent || searches.is_multiple_of(ABSENT_LOOKUP_EVERY))
+            {
                 self.publish_undated(reachability, context, now);
             }
         }
@@ -336,7 +251,8 @@ impl Dht {
             .ping_due(reachability, context)
             .is_some_and(|at| now >= at)
         {
-            self.ping_servers(context, now);
+            context.transport.emit(Output::Dht(DhtRequest::Ping));
+            self.next_ping = Some(now + context.random.jitter(DHT_PING_INTERVAL));
         }
     }
 
@@ -347,21 +263,20 @@ impl Dht {
         context: &Context<'_>,
         now: Instant,
     ) -> Option<Instant> {
-        let is_reachable_anchor = reachability.is_anchor && !self.candidates.is_empty();
+        let is_reachable_anchor = reachability.is_anchor && !self.addresses.is_empty();
         (is_reachable_anchor && !context.secrets().earlier().is_empty())
             .then(|| self.earlier_at.unwrap_or(now))
     }
 
     /// When to publish our record again: soon if it has changed or was not stored, otherwise late.
     fn publish_due(&self, context: &Context<'_>, now: Instant) -> Option<Instant> {
-        if self.candidates.is_empty() || saves_traffic(context) {
+        if self.addresses.is_empty() || saves_traffic(context) {
             return None;
         }
         let Some(last) = &self.published else {
             return Some(now);
         };
-        let is_new = last.candidates != self.candidates
-            || last.stream != self.stream
+        let is_new = last.addresses != self.addresses
             || last.day != rendezvous::day(context.network_s)
             || !last.is_stored;
         Some(
@@ -382,8 +297,7 @@ impl Dht {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        if self.candidates.is_empty() || self.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE)
-        {
+        if self.addresses.is_empty() || self.undated_at.is_some_and(|at| now < at + DHT_PUT_PAUSE) {
             return;
         }
 
@@ -425,18 +339,22 @@ impl Dht {
                 return;
             };
 
-            // The node may also have missed new secrets.
-            let undated_turn = pace.tries.checked_sub(UNDATED_AFTER_SEARCHES);
-            let undated =
-                undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
-            let may_skip = pace.tries >= SEARCH_PAUSES.len()
-                && !pace.tries.is_multiple_of(ABSENT_LOOKUP_EVERY);
+            let searches = pace.tries;
             pace.tried(context.random, now);
+
             let peers = &context.transport.peers;
             let is_absent = peers.get(&node).is_some_and(|peer| peer.is_absent(now));
-            if may_skip && is_absent && has_helper(reachability, topology, peers) {
+            let may_skip = is_absent && !searches.is_multiple_of(ABSENT_LOOKUP_EVERY);
+            let is_helped =
+                searches >= SEARCH_PAUSES.len() && has_helper(reachability, topology, peers);
+            if may_skip && (is_helped || searches >= FREQUENT_SEARCHES) {
                 continue;
             }
+
+            // The node may also have missed new secrets.
+            let undated_turn = searches.checked_sub(UNDATED_AFTER_SEARCHES);
+            let undated =
+                undated_turn.map(|turn| (context.secrets().in_turn(turn), rendezvous::UNDATED));
             if undated.is_some() && reachability.is_anchor {
                 // If the node is behind a NAT, it has to dial us.
                 self.publish_undated(reachability, context, now);
@@ -491,7 +409,7 @@ impl Dht {
         let seen = reachability.seen.public(now);
         let mut all = seen
             .iter()
-            .chain(&self.candidates)
+            .chain(&self.addresses.candidates)
             .map(Candidate::socket_address);
         all.find(SocketAddr::is_ipv4).map(|address| address.port())
     }
@@ -499,24 +417,9 @@ impl Dht {
     /// When to ask DHT nodes for our public address. We need them only while fewer than two members
     /// have reported it.
     fn ping_due(&self, reachability: &Reachability, context: &Context<'_>) -> Option<Instant> {
-        let is_wanted = !self.state.contacts.is_empty() && reachability.observed_by.len() < 2;
+        let is_wanted = reachability.observed_by.len() < 2;
         self.next_ping
             .filter(|_| is_wanted && !saves_traffic(context))
-    }
-
-    fn ping_servers(&mut self, context: &mut Context<'_>, now: Instant) {
-        if std::mem::replace(&mut self.servers, self.state.servers()) != self.servers {
-            // Workers must know the servers before an answer arrives.
-            context.transport.push(PeeringOutput::PublishTables);
-        }
-        self.pings = DhtPings::default();
-        for server in &self.servers {
-            context.transport.transmit(
-                Remote::udp(*server),
-                self.pings.create(*server, context.random),
-            );
-        }
-        self.next_ping = Some(now + context.random.jitter(DHT_PING_INTERVAL));
     }
 
     pub(super) fn deadline(

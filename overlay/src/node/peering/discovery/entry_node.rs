@@ -10,15 +10,16 @@
 //! review of credentials wakes the Node often enough, so this module has no deadline.
 
 use super::RetrySchedule;
-use super::dht::DhtRequest;
-use super::rendezvous::OPENER;
 use crate::limits::{ENTRY_NODE_ANNOUNCE_INTERVAL, ENTRY_NODES_MAX, MEETING_INTERVAL};
 use crate::node::Output;
-use crate::node::peering::{Context, Reachability};
+use crate::node::peering::{Context, DhtRequest, Reachability};
 use nat::{Remote, Topology};
 use std::time::Instant;
 use wire::rendezvous::{day, days};
 use wire::{Candidate, open};
+
+/// Payload of an opener. It has no meaning: the datagram only opens our NAT.
+const OPENER: [u8; 16] = [0; 16];
 
 /// When to use the DHT again.
 #[derive(Default)]
@@ -30,7 +31,7 @@ pub(super) struct EntryNode {
     search: Option<RetrySchedule>,
     was_renewing: bool,
     /// Whether this node is an admin that joiners may be unable to reach.
-    awaits_joiners: bool,
+    pub(super) awaits_joiners: bool,
 }
 
 impl EntryNode {

@@ -11,6 +11,7 @@ use crate::limits::{ABSENT_INITIATION_EVERY, HANDSHAKE_RETRY_MAX};
 use crate::node::peering::Context;
 use crate::peer::Peer;
 use crate::peers::Peers;
+use crate::random::Random;
 use nat::{Remote, stun};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -22,6 +23,18 @@ use wire::{Candidate, NodeId};
 pub(crate) struct KnockToken(Arc<AtomicU64>);
 
 impl KnockToken {
+    /// Starts a round. A lasting token would identify this machine in every network that it visits.
+    pub(crate) fn renew(&self, random: &mut Random) {
+        self.0.store(random.u64(), Relaxed);
+    }
+
+    /// A new transaction ID of the current round.
+    pub(crate) fn transaction(&self, random: &mut Random) -> [u8; 12] {
+        let mut id: [u8; 12] = random.bytes();
+        id[..8].copy_from_slice(&self.0.load(Relaxed).to_be_bytes());
+        id
+    }
+
     /// Whether a datagram answers a knock of the current round.
     pub(crate) fn is_in(&self, datagram: &[u8]) -> bool {
         let token = self.0.load(Relaxed);
@@ -74,9 +87,7 @@ impl Knocks {
         peer.absence.knocked.clone_from(&knocked);
 
         for remote in knocked {
-            let mut id: [u8; 12] = context.random.bytes();
-            id[..8].copy_from_slice(&self.token.0.load(Relaxed).to_be_bytes());
-            let request = stun::request(id);
+            let request = stun::request(self.token.transaction(context.random));
             context
                 .transport
                 .transmit_as("knock", remote, request, None);
@@ -87,8 +98,7 @@ impl Knocks {
     fn join_round(&mut self, context: &mut Context<'_>, now: Instant) -> Instant {
         self.next_round.take_if(|at| now >= *at);
         *self.next_round.get_or_insert_with(|| {
-            // A lasting token would identify this machine in every network that it visits.
-            self.token.0.store(context.random.u64(), Relaxed);
+            self.token.renew(context.random);
             now + context.random.jitter(HANDSHAKE_RETRY_MAX)
         })
     }

@@ -136,9 +136,10 @@ impl Initiator {
             targets.truncate(1);
         }
         if avoids_nat {
-            // The path of a session is open already. If it starts at a spare socket, its address is
-            // not among the remembered ones.
-            let in_use = peer.paths.primary().filter(|_| peer.is_connected());
+            // The path of a session or of a meeting is open already. If it starts at a spare socket,
+            // its address is not among the remembered ones.
+            let is_open = peer.is_connected() || peer.paths.primary().is_none();
+            let in_use = peer.paths.open_path(now).filter(|_| is_open);
             let remembered = peer.paths.candidates.remembered();
             let is_safe =
                 |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);

@@ -33,6 +33,8 @@ pub(crate) struct Puncher {
     last_range: u16,
     /// Sockets of finished attempts, and when to close them.
     closing: VecDeque<(Instant, SocketId, u16)>,
+    /// The range of a search without a session, which counts as a hard attempt.
+    lent: Option<SocketId>,
 }
 
 /// The attempt that both sides have agreed on.
@@ -60,7 +62,8 @@ impl Puncher {
         } = plan;
 
         let strategy = nat::strategy_on(level, &ours, &theirs);
-        if strategy.is_hard() && is_punching_hard(&node, &context.transport.peers) {
+        let is_busy = self.lent.is_some() || is_punching_hard(&node, &context.transport.peers);
+        if strategy.is_hard() && is_busy {
             // The attempt is harder than the peer's records suggested.
             if let Some(peer) = context.transport.peers.get_mut(&node) {
                 peer.punching.pause(now);
@@ -185,11 +188,31 @@ impl Puncher {
         }
     }
 
+    /// Reserves a range for a search without a session, unless the sockets of another one are open.
+    pub(crate) fn lend(&mut self, peers: &Peers) -> Option<SocketId> {
+        let is_busy = self.lent.is_some()
+            || self.closing.iter().any(|(.., count)| *count > 1)
+            || peers.values().any(|peer| peer.punching.is_hard());
+        if is_busy {
+            return None;
+        }
+        self.lent = self.allocate(peers);
+        self.lent
+    }
+
+    /// Ends that search. Its sockets are closed, except those that paths use.
+    pub(crate) fn take_back(&mut self, first: SocketId, count: u16, now: Instant) {
+        self.lent = None;
+        self.closing
+            .push_back((now + PUNCH_CLOSE_DELAY, first, count));
+    }
+
     /// The first socket of a free range; `None` if all ranges are taken.
     fn allocate(&mut self, peers: &Peers) -> Option<SocketId> {
         let of_peers = peers.values().flat_map(|peer| peer.punching.sockets());
         let taken = of_peers
             .chain(self.closing.iter().map(|(_, first, _)| *first))
+            .chain(self.lent)
             .map(range_of)
             .collect();
         self.last_range = free_range(self.last_range, &taken)?;

@@ -23,6 +23,8 @@ pub(crate) struct Prober {
     reachability: Reachability,
     changes: Changes,
     pub(in crate::node::peering) sampler: Sampler,
+    /// The IP address on which the observers agreed after the latest report of a server.
+    public_ip: Option<IpAddr>,
     /// UDP port of [`SocketId::TEST`].
     test_port: u16,
     /// Members whose dial-back arrived, with their address and the time.
@@ -41,6 +43,8 @@ pub(crate) struct Prober {
 pub(crate) struct Changes {
     pub(in crate::node::peering) link_state: bool,
     pub(in crate::node::peering) address_record: bool,
+    /// Whether the servers see us at another IP address than before.
+    pub(in crate::node::peering) public_ip: bool,
 }
 
 impl Prober {
@@ -68,6 +72,7 @@ impl Prober {
             self.reachability.seen.handle_local_change();
             self.reachability.profile = NatProfile::default();
             self.reachability.local = candidates;
+            self.public_ip = None;
         }
         is_changed
     }
@@ -134,8 +139,17 @@ impl Prober {
                 observed,
                 now,
             );
+            if let Some(public) = self.reachability.seen.public(now) {
+                let ip = public.socket_address().ip();
+                self.changes.public_ip |= self.public_ip.replace(ip).is_some_and(|old| old != ip);
+            }
             self.update(context, now);
         }
+    }
+
+    /// Sets the local addresses from which this machine sends to the internet.
+    pub(crate) fn handle_sources(&mut self, sources: Vec<Candidate>) {
+        self.reachability.sources = sources;
     }
 
     /// Sets the external addresses that a router forwards to us.

@@ -388,7 +388,7 @@ impl World {
             }
             Some(_) => panic!("no machine in this test sends this input"),
             None => self.enter(at, |peering, context, now| {
-                peering.handle_server_answer(bytes, remote, context, now)
+                peering.handle_knock_answer(bytes, remote, context, now)
             }),
         }
     }

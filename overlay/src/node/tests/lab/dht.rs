@@ -1,12 +1,11 @@
-//! A DHT in memory. It stores values, and reports the address at which it sees a client.
+//! A DHT in memory. It stores values and announcements, and loses nothing.
 
-use super::{Flight, Lab};
+use super::Lab;
 use crate::{Carriers, DhtEvent, DhtRequest, DhtState};
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use wire::Candidate;
-use wire::bep5::PingAnswer;
 
 /// The state of a bootstrapped DHT.
 pub(crate) fn entered() -> DhtState {
@@ -42,43 +41,16 @@ pub(crate) fn enter_dht(lab: &mut Lab) {
     }
 }
 
-/// A DHT node's answer to a ping, with the address at which it sees the sender.
-pub(crate) fn ping_answer(ping: &Flight, seen: SocketAddrV4) -> Flight {
-    let at = ping
-        .bytes
-        .windows(4)
-        .position(|part| part == b"1:t4")
-        .unwrap()
-        + 5;
-    let transaction = &ping.bytes[at..at + 4];
-    let ip = [
-        b"d2:ip6:".as_slice(),
-        &seen.ip().octets(),
-        &seen.port().to_be_bytes(),
-    ]
-    .concat();
-    let rest = [
-        b"1:rd2:id20:abcdefghij0123456789e1:t4:",
-        transaction,
-        b"1:y1:re",
-    ]
-    .concat();
-    let bytes = [ip, rest].concat();
-    assert!(PingAnswer::parse(&bytes).is_some());
-    Flight {
-        from: ping.to,
-        to: ping.from,
-        bytes,
-        ttl: None,
-    }
-}
-
 /// The stored values and the lookups.
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) values: BTreeMap<[u8; 32], Vec<u8>>,
     pub(crate) gets: Vec<[u8; 32]>,
     announced: Vec<([u8; 20], SocketAddr)>,
+    /// The value that each listener of a slot has seen last.
+    listening: BTreeMap<(SocketAddr, [u8; 32]), Vec<u8>>,
+    /// The address of each writer, by its tag.
+    writers: BTreeMap<u64, IpAddr>,
 }
 
 impl Store {
@@ -86,20 +58,37 @@ impl Store {
     fn serve(&mut self, lab: &mut Lab) {
         for at in 0..lab.machines.len() {
             let address = lab.machines[at].remote.address().unwrap();
-            for request in std::mem::take(&mut lab.machines[at].dht) {
-                self.carry_out(request, address)
-                    .into_iter()
-                    .for_each(|event| tell(lab, at, event));
+            let requests = std::mem::take(&mut lab.machines[at].dht);
+            for event in self.serve_client(requests, address) {
+                tell(lab, at, event);
             }
         }
         for at in 0..lab.applicants.len() {
             let address = lab.applicants[at].remote.address().unwrap();
-            for request in std::mem::take(&mut lab.applicants[at].dht) {
-                for event in self.carry_out(request, address) {
-                    lab.ask_applicant(at, |joiner, now| joiner.handle_dht(event, now));
-                }
+            let requests = std::mem::take(&mut lab.applicants[at].dht);
+            for event in self.serve_client(requests, address) {
+                lab.ask_applicant(at, |joiner, now| joiner.handle_dht(event, now));
             }
         }
+    }
+
+    /// The results of a client's requests, and the new values in its slots.
+    fn serve_client(&mut self, requests: Vec<DhtRequest>, client: SocketAddr) -> Vec<DhtEvent> {
+        let results = requests.into_iter().map(|it| self.carry_out(it, client));
+        let mut events: Vec<_> = results.flatten().collect();
+        for (&(listener, seed), seen) in &mut self.listening {
+            let value = self.values.get(&seed).filter(|_| listener == client);
+            if let Some(bytes) = value.filter(|value| *value != seen).cloned() {
+                seen.clone_from(&bytes);
+                events.push(DhtEvent::Value { seed, bytes });
+            }
+        }
+        events
+    }
+
+    /// The number of slots that are polled, counted for each client.
+    pub(crate) fn listeners(&self) -> usize {
+        self.listening.len()
     }
 
     fn carry_out(&mut self, request: DhtRequest, by: SocketAddr) -> Vec<DhtEvent> {
@@ -129,7 +118,26 @@ impl Store {
                         .collect(),
                 )]
             }
-            DhtRequest::Refresh => vec![],
+            DhtRequest::Listen { seed, interval } => {
+                match interval {
+                    Some(_) => _ = self.listening.entry((by, seed)).or_default(),
+                    None => _ = self.listening.remove(&(by, seed)),
+                }
+                vec![]
+            }
+            DhtRequest::Write {
+                seed, value, tag, ..
+            } => {
+                self.writers.insert(tag, by.ip());
+                self.listening.insert((by, seed), value.clone());
+                self.values.insert(seed, value);
+                vec![]
+            }
+            DhtRequest::Confirm { tag, .. } => match self.writers.get(&tag) {
+                Some(&IpAddr::V4(ip)) => vec![DhtEvent::Confirmed { tag, ip }],
+                Some(IpAddr::V6(_)) | None => vec![],
+            },
+            DhtRequest::Ping | DhtRequest::Refresh => vec![],
         }
     }
 

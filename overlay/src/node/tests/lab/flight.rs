@@ -315,7 +315,8 @@ impl Lab {
             let applicant = &mut self.applicants[at];
             let from = applicant.remote;
             match applicant.joiner.poll_output(self.now) {
-                JoinOutput::Transmit { remote, bytes } | JoinOutput::Ping { remote, bytes } => {
+                JoinOutput::Transmit { remote, bytes }
+                | JoinOutput::Knock { remote, bytes, .. } => {
                     self.fly(Flight {
                         from,
                         to: remote,
@@ -331,7 +332,9 @@ impl Lab {
                         ttl: None,
                     });
                 }
-                JoinOutput::Group(_) => {}
+                JoinOutput::Group(_)
+                | JoinOutput::OpenSockets { .. }
+                | JoinOutput::CloseSockets { .. } => {}
                 JoinOutput::Dht(request) => applicant.dht.push(request),
                 JoinOutput::Done(network, contacts) => {
                     applicant.outcome = Some(Ok((*network, contacts)))

@@ -1,5 +1,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    fuzz_bodies::body("bep5")(bytes);
+    fuzz_bodies::body("call")(bytes);
 });
