@@ -9,12 +9,19 @@ use crate::setup::{packages, tools};
 use crate::test::add_on::{self, AddOn};
 
 /// Runs the benchmarks of all crates, then compares the tunnels. If the first argument names a
-/// measurement (`tunnels`, `paths`, `names`, that of an add-on, or one that
+/// measurement (`tunnels`, `paths`, `names`, `meeting`, that of an add-on, or one that
 /// `netns-tests/bench --help` lists), runs only that one.
 ///
 /// # Errors
 /// If something cannot be built or run.
 pub(crate) fn run_all(arguments: &[String]) -> Result<(), Failure> {
+    if let Some((first, rest)) = arguments.split_first()
+        && first == "meeting"
+    {
+        let example = ["--package", "hopmesh-sim", "--example", "meeting", "--"];
+        return run(release("run").args(example).args(rest));
+    }
+
     let privilege = Privilege::find("measuring in network namespaces")?;
     for packages in [packages::UNIT, packages::LAB, packages::BENCH] {
         packages.provide(privilege)?;

@@ -3,10 +3,13 @@
 //! A [`World`] contains simulated machines, which run the same `overlay::Node` as the daemon, and a
 //! simulated network. Time is virtual and randomness is seeded, so every run can be repeated. After
 //! each step, the World checks its invariants. [`scenario::run`] creates a World, disturbs it,
-//! heals it, and checks that all machines are connected again.
+//! heals it, and checks that all machines are connected again. [`meeting`] times how two machines
+//! find each other through a model of the public DHT.
 
 pub mod large_network;
 mod machine;
+mod mainline;
+pub mod meeting;
 pub mod names;
 pub mod nat;
 mod network;

@@ -1,6 +1,7 @@
 //! A simulated machine: its disk, its addresses, its TUN, and the Node or Joiner that runs on it.
 
 use crate::underlay::Realm;
+use dht::session::Session;
 use overlay::SocketId;
 use overlay::limits::REKEY_AFTER;
 use overlay::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
@@ -8,7 +9,7 @@ use overlay::state::{StoredLedger, StoredRecords, decode_ledger};
 use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
@@ -30,6 +31,8 @@ pub struct Joining {
     pub(crate) invite: Invite,
     /// Whether the Node starts after the enrolment.
     pub(crate) starts_node: bool,
+    /// When to begin with the DHT; `None` without one, and afterwards.
+    pub(crate) dht_at: Option<Instant>,
 }
 
 /// A running Node, with the state that workers share with it.
@@ -115,7 +118,8 @@ pub struct Machine {
     pub identity: Identity,
     /// Its files.
     pub disk: Disk,
-    /// Its underlay addresses, at most one per family.
+    /// Its underlay addresses. It sends from the first of each family. With two of IPv6, that one is
+    /// a temporary address (RFC 8981), which its daemon does not advertise.
     pub addresses: Vec<SocketAddr>,
     /// The addresses that its daemon assumes. They differ from `addresses` if a NAT has changed the
     /// port.
@@ -126,6 +130,11 @@ pub struct Machine {
     pub(crate) sockets: BTreeMap<SocketId, u16>,
     /// Its current state.
     pub state: MachineState,
+    pub(crate) is_suspended: bool,
+    /// The client of its Node or Joiner, in a world with a DHT.
+    pub(crate) dht: Option<Box<Session>>,
+    /// The DHT nodes that its daemon has saved.
+    pub(crate) dht_contacts: Vec<SocketAddrV4>,
     /// Result of the latest enrolment.
     pub joined: Option<Result<NodeId, JoinError>>,
     /// Results of name lookups since its Node started.
@@ -165,6 +174,14 @@ pub struct Activity {
     pub received_datagrams: u64,
     /// Bytes of UDP payload received.
     pub received_bytes: u64,
+    /// Bytes to and from the DHT, with the headers of IP and UDP. The other counters omit them.
+    pub dht_bytes: u64,
+}
+
+impl Activity {
+    pub(crate) fn count_dht(&mut self, datagram: &[u8]) {
+        self.dht_bytes += 28 + datagram.len() as u64;
+    }
 }
 
 impl Machine {
@@ -183,6 +200,9 @@ impl Machine {
             realm,
             sockets: BTreeMap::new(),
             state: MachineState::Off,
+            is_suspended: false,
+            dht: None,
+            dht_contacts: vec![],
             joined: None,
             found: BTreeMap::new(),
             full_replication_max: FULL_REPLICATION_MAX,
@@ -241,10 +261,18 @@ impl Machine {
     }
 
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        self.believed
-            .iter()
-            .filter_map(|address| Candidate::new(*address))
-            .collect()
+        let mut stable = self.believed.clone();
+        if let [temporary, _] = *Vec::from_iter(self.believed.iter().filter(|it| it.is_ipv6())) {
+            stable.retain(|address| address != temporary);
+        }
+        stable.into_iter().filter_map(Candidate::new).collect()
+    }
+
+    /// The addresses from which it sends.
+    pub(crate) fn sources(&self) -> Vec<Candidate> {
+        let first = |is_ipv6| self.believed.iter().find(|it| it.is_ipv6() == is_ipv6);
+        let firsts = [true, false].into_iter().filter_map(first);
+        firsts.filter_map(|it| Candidate::new(*it)).collect()
     }
 
     /// The local address of a socket, in the same family as `remote`.

@@ -12,11 +12,11 @@
 mod index;
 
 use crate::machine::Machine;
-use crate::nat::{Behaviour, Nat};
+use crate::nat::{Behaviour, Kind, Nat};
 use index::Index;
 use overlay::SocketId;
 use std::cell::OnceCell;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Instant;
 
 /// Default TTL of datagrams.
@@ -46,7 +46,19 @@ impl Realm {
 /// A NAT or firewall, and the segment on its outer side.
 struct Router {
     nat: Nat,
+    /// IPv6 is not translated, but filtered.
+    ipv6_firewall: Nat,
     outer: Realm,
+}
+
+impl Router {
+    fn nat_for(&mut self, address: SocketAddr) -> &mut Nat {
+        if address.is_ipv4() {
+            &mut self.nat
+        } else {
+            &mut self.ipv6_firewall
+        }
+    }
 }
 
 /// The owner of an address within a segment. If several have it, the least one gets the datagrams.
@@ -79,7 +91,11 @@ impl Underlay {
     /// Adds a router to a segment and returns the new segment behind it.
     pub(crate) fn add_router(&mut self, nat: Nat, outer: Realm) -> Realm {
         self.handle_change();
-        self.routers.push(Router { nat, outer });
+        self.routers.push(Router {
+            nat,
+            ipv6_firewall: Nat::new(Kind::Firewall, Ipv6Addr::UNSPECIFIED.into(), 0),
+            outer,
+        });
         Realm::behind(self.routers.len() - 1)
     }
 
@@ -99,8 +115,8 @@ impl Underlay {
     }
 
     /// Forwards a datagram out of the sender's segment until it reaches one that contains the
-    /// destination. Returns `None` if there is no such destination, or if a router drops the
-    /// datagram. Routers on the way update their flows.
+    /// destination, or the internet. Returns `None` if a router drops the datagram. Routers on the
+    /// way update their flows.
     pub(crate) fn depart(
         &mut self,
         machines: &[Machine],
@@ -116,14 +132,14 @@ impl Underlay {
             to,
             ttl: ttl.unwrap_or(TTL),
         };
-        while self.holder(machines, at.realm, to.ip()).is_none() {
+        while at.realm != Realm::INTERNET && self.holder(machines, at.realm, to.ip()).is_none() {
             let router = self.routers.get_mut(at.realm.router()?)?;
             at.pass(1)?;
             let Behaviour { hairpins, .. } = *router.nat.behaviour();
             if router.nat.wan() == Some(to.ip()) && !hairpins {
                 return None;
             }
-            at.from = router.nat.outbound(at.from, to, now)?;
+            at.from = router.nat_for(to).outbound(at.from, to, now)?;
             at.realm = router.outer;
         }
         if at.realm == Realm::INTERNET {
@@ -146,7 +162,9 @@ impl Underlay {
                     return Some((machine, machines[machine].socket_at(at.to)?));
                 }
                 Holder::Router(router) => {
-                    at.to = self.routers[router].nat.inbound(at.to, at.from, now)?;
+                    at.to = self.routers[router]
+                        .nat_for(at.to)
+                        .inbound(at.to, at.from, now)?;
                     at.realm = Realm::behind(router);
                     at.pass(1)?;
                 }
@@ -179,6 +197,16 @@ impl Underlay {
 }
 
 impl Transit {
+    /// A datagram from a host on the internet that is no machine.
+    pub(crate) fn on_internet(from: SocketAddr, to: SocketAddr) -> Self {
+        Self {
+            realm: Realm::INTERNET,
+            from,
+            to,
+            ttl: TTL - INTERNET_HOPS,
+        }
+    }
+
     /// Passes `hops` routers. Returns `None` if the TTL expires.
     fn pass(&mut self, hops: u8) -> Option<()> {
         self.ttl = self.ttl.checked_sub(hops).filter(|left| *left > 0)?;

@@ -6,13 +6,14 @@
 //! ```
 //!
 //! Submodules: `homes` builds networks, `carry` delivers datagrams, `processor` delays them,
-//! `drive` does the work of the daemon, `operator_actions`, `services` and `backups` contain the actions of users, and `check`
-//! and `audit` verify the invariants after each step.
+//! `drive` and `dht` do the work of the daemon, `operator_actions`, `services` and `backups` contain
+//! the actions of users, and `check` and `audit` verify the invariants after each step.
 
 mod audit;
 mod backups;
 mod carry;
 mod check;
+mod dht;
 mod drive;
 mod homes;
 mod operator_actions;
@@ -25,6 +26,7 @@ pub use operator_actions::{Family, any_member};
 pub use processor::Processor;
 
 use crate::machine::{Machine, MachineState};
+use crate::mainline::Mainline;
 use crate::network::Network;
 use crate::packets::Packets;
 use crate::random::Random;
@@ -77,6 +79,7 @@ enum ScheduledEvent {
         incarnation: u32,
     },
     Processed,
+    Dht(dht::DhtTraffic),
 }
 
 /// The simulated world.
@@ -96,6 +99,7 @@ pub struct World {
     pub is_audited: bool,
     machines: Vec<Machine>,
     underlay: Underlay,
+    mainline: Option<Mainline>,
     /// Number of public addresses that were assigned.
     public_addresses: u16,
     packets: Packets,
@@ -131,6 +135,7 @@ impl World {
             is_audited: true,
             machines: vec![],
             underlay: Underlay::default(),
+            mainline: None,
             public_addresses: 0,
             packets: Packets::new(random.bytes()),
             secrets: Secrets::default(),
@@ -226,13 +231,9 @@ impl World {
     /// when they wake.
     pub fn sleep_for(&mut self, duration: Duration) {
         self.at += duration;
-        let now = self.now();
         for machine in 0..self.machines.len() {
-            let unix_s = self.unix_s(machine);
-            if let Some(up) = self.machines[machine].up() {
-                up.node.clock_mut().handle_wall_clock(unix_s, now);
-                up.node.peering_mut().handle_resume(now);
-                self.drive(machine);
+            if !self.machines[machine].is_suspended {
+                self.resume(machine);
             }
         }
     }
@@ -275,6 +276,7 @@ impl World {
                 }
             }
             ScheduledEvent::Processed => self.process(),
+            ScheduledEvent::Dht(traffic) => _ = self.carry_dht_traffic(traffic),
         }
     }
 

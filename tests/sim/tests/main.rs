@@ -7,6 +7,7 @@ mod idle;
 mod large_network;
 mod lighthouses;
 mod many;
+mod meeting;
 mod open;
 mod scenarios;
 mod seeds;

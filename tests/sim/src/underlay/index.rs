@@ -42,13 +42,13 @@ impl Index {
         index
     }
 
-    /// A router without translation answers for all addresses behind it.
+    /// A router answers for all addresses behind it that it does not translate.
     fn add(&mut self, realm: Realm, ip: IpAddr, holder: Holder, routers: &[Router]) {
         let first = self.holders.entry((realm, ip)).or_insert(holder);
         *first = holder.min(*first);
 
         if let Some(number) = realm.router()
-            && routers[number].nat.wan().is_none()
+            && (ip.is_ipv6() || routers[number].nat.wan().is_none())
         {
             self.add(routers[number].outer, ip, Holder::Router(number), routers);
         }

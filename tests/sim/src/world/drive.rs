@@ -26,6 +26,9 @@ impl World {
         bytes: Vec<u8>,
         is_damaged: bool,
     ) {
+        if self.machines[machine].is_suspended {
+            return;
+        }
         let activity = &mut self.machines[machine].activity;
         activity.received_datagrams += 1;
         activity.received_bytes += bytes.len() as u64;
@@ -147,6 +150,7 @@ impl World {
     pub(super) fn drive(&mut self, machine: usize) {
         for _ in 0..POLLS_MAX {
             let goes_on = match self.machines[machine].state {
+                _ if self.machines[machine].is_suspended => false,
                 MachineState::Off => false,
                 MachineState::Joining(_) => self.drive_joiner(machine),
                 MachineState::Up(_) => self.drive_node(machine),
@@ -186,8 +190,9 @@ impl World {
             Output::Broadcast { .. } => {
                 self.violate(format!("machine {machine} broadcasts unasked"))
             }
-            // Simulated machines have neither LAN beacons nor a DHT.
-            Output::Beacon(_) | Output::Dht(_) => {}
+            // Simulated machines have no LAN beacons.
+            Output::Beacon(_) => {}
+            Output::Dht(request) => self.ask_dht(machine, request),
             Output::Publish(tables) => up.tables = tables,
             Output::Release(packets) => {
                 up.staged = up.staged.saturating_sub(packets.len());
@@ -255,6 +260,9 @@ impl World {
             }
             Output::Wait(deadline, reason) => {
                 let deadline = up.shaper.deadline().map_or(deadline, |at| at.min(deadline));
+                let Some(deadline) = self.run_dht(machine, deadline) else {
+                    return true;
+                };
                 self.trace
                     .note(self.at, machine, &format!("waits for {reason:?}"), &[]);
                 self.deadline(machine, deadline);
@@ -319,16 +327,24 @@ impl World {
         };
         let invite = joining.invite.id;
         let starts_node = joining.starts_node;
+        let dht_at = joining.dht_at.filter(|_| joining.joiner.is_searching());
         match joining.joiner.poll_output(now) {
             JoinOutput::Transmit { remote, bytes, .. } => {
                 self.transmit(machine, remote, None, bytes)
             }
-            JoinOutput::Group(_)
-            | JoinOutput::Dht(_)
-            | JoinOutput::Ping { .. }
-            | JoinOutput::Prompt(_)
-            | JoinOutput::Renewed(_) => {}
+            JoinOutput::Knock { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
+            JoinOutput::OpenSockets { first, count } => self.open_sockets(machine, first, count),
+            JoinOutput::CloseSockets { first, count } => self.close_sockets(machine, first, count),
+            JoinOutput::Dht(request) => self.ask_dht(machine, request),
+            JoinOutput::Group(_) | JoinOutput::Prompt(_) | JoinOutput::Renewed(_) => {}
+            JoinOutput::Wait(_) if dht_at.is_some_and(|at| at <= now) => {
+                self.begin_rendezvous(machine);
+            }
             JoinOutput::Wait(deadline) => {
+                let deadline = dht_at.map_or(deadline, |at| at.min(deadline));
+                let Some(deadline) = self.run_dht(machine, deadline) else {
+                    return true;
+                };
                 self.deadline(machine, deadline);
                 return false;
             }
@@ -338,8 +354,12 @@ impl World {
                 let failed = &mut self.machines[machine];
                 failed.joined = Some(Err(error));
                 failed.state = MachineState::Off;
+                failed.dht = None;
+                failed.sockets.clear();
             }
             JoinOutput::Done(network, contacts) => {
+                let issuer = contacts.first().map(|contact| contact.node);
+                let punched = issuer.zip(joining.joiner.punched_path());
                 self.trace.note(self.at, machine, "has joined", &[]);
                 let id = self.machines[machine].id();
                 if invite != wire::open::LINK_ID {
@@ -349,8 +369,9 @@ impl World {
                 member.write_membership(&network, &contacts);
                 member.joined = Some(Ok(id));
                 member.state = MachineState::Off;
+                member.dht = None;
                 if starts_node {
-                    self.start(machine);
+                    self.start_node(machine, punched);
                 }
                 return false;
             }

@@ -5,9 +5,11 @@ use super::World;
 use crate::machine::{Joining, Machine, MachineState, Up};
 use crate::packets::Sent;
 use crate::underlay::Realm;
-use overlay::Remote;
+use overlay::limits::JOINER_DHT_AFTER;
 use overlay::state::StateFile;
-use overlay::{CommandError, Identity, InviteRequest, Joiner, Node, View};
+use overlay::{
+    Carriers, CommandError, Identity, InviteRequest, Joiner, Node, Remote, SocketId, View,
+};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,6 +107,11 @@ impl World {
 
     /// Starts the daemon of an enrolled machine from the files on its disk.
     pub fn start(&mut self, machine: usize) {
+        self.start_node(machine, None);
+    }
+
+    /// `punched` is the issuer, and the path to it that the enrolment has just opened.
+    pub(super) fn start_node(&mut self, machine: usize, punched: Option<(NodeId, Remote)>) {
         if self.is_up(machine) || !self.machines[machine].is_enrolled() {
             return;
         }
@@ -114,13 +121,25 @@ impl World {
         let started = &mut self.machines[machine];
         started.incarnation += 1;
         started.wake = None;
-        started.sockets.clear();
+        let is_kept = |id: &SocketId| matches!(punched, Some((_, Remote::Udp { socket, .. })) if socket == *id);
+        started.sockets.retain(|id, _| is_kept(id));
         started.disk.pending.clear();
         started.disk.went_well.clear();
         started.believed.clone_from(&started.addresses);
         let candidates = started.candidates();
         let mut node = Node::new(started.params(seed, unix_s), now);
+        node.peering_mut().handle_sources(started.sources());
         node.peering_mut().handle_candidates(candidates, now);
+        if self.mainline.is_some() {
+            let carriers = Carriers {
+                lan: false,
+                dht: true,
+            };
+            node.peering_mut().handle_carriers(carriers, now);
+        }
+        if let Some((issuer, path)) = punched {
+            node.peering_mut().handle_enrolment_path(issuer, path, now);
+        }
         node.peering_mut().handle_shaping(overlay::ShapingParams {
             is_enabled: self.shapes,
             uplinks: vec![],
@@ -138,6 +157,7 @@ impl World {
             staged: 0,
         }));
         self.trace.note(self.at, machine, "starts", &[]);
+        self.start_dht(machine);
         self.drive(machine);
     }
 
@@ -165,6 +185,7 @@ impl World {
         killed.incarnation += 1;
         killed.state = MachineState::Off;
         killed.wake = None;
+        killed.dht = None;
         killed.sockets.clear();
         killed.found.clear();
         killed.disk.pending.clear();
@@ -180,6 +201,23 @@ impl World {
         self.kill(machine);
     }
 
+    /// Closes a machine's lid: it does nothing and receives nothing until [`World::resume`].
+    pub fn suspend(&mut self, machine: usize) {
+        self.trace.note(self.at, machine, "is suspended", &[]);
+        self.machines[machine].is_suspended = true;
+    }
+
+    /// Tells a machine's Node that it has slept.
+    pub fn resume(&mut self, machine: usize) {
+        let (unix_s, now) = (self.unix_s(machine), self.now());
+        self.machines[machine].is_suspended = false;
+        if let Some(up) = self.machines[machine].up() {
+            up.node.clock_mut().handle_wall_clock(unix_s, now);
+            up.node.peering_mut().handle_resume(now);
+            self.drive(machine);
+        }
+    }
+
     /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has
     /// assigned another port.
     pub fn roam(&mut self, machine: usize, addresses: Vec<SocketAddr>, notices: bool) {
@@ -191,8 +229,9 @@ impl World {
         roamed.addresses = addresses;
         if notices {
             roamed.believed.clone_from(&roamed.addresses);
-            let candidates = roamed.candidates();
+            let (sources, candidates) = (roamed.sources(), roamed.candidates());
             if let Some(up) = roamed.up() {
+                up.node.peering_mut().handle_sources(sources);
                 up.node.peering_mut().handle_candidates(candidates, now);
             }
             self.drive(machine);
@@ -260,6 +299,7 @@ impl World {
             joiner: state,
             invite: invite.clone(),
             starts_node: true,
+            dht_at: self.mainline.as_ref().map(|_| now + JOINER_DHT_AFTER),
         }));
         self.trace.note(self.at, machine, "wants to join", &[]);
         self.drive(machine);
