@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::{DEADLINE, Machine, Process, npm, wait_until};
+use crate::{DEADLINE, DOWNLOADS, Machine, Process, npm, wait_until};
 
 const DRIVER: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/src/identity_provider/driver.py"
 );
-const DOWNLOADS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
 /// Creates a CA in the folder `$0`, and a certificate for the name or address `$1`.
 const CERTIFY: &str = r#"cd "$0"
 request="openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc"

@@ -85,7 +85,7 @@ pub use igd::Asked;
 pub use internet::{Internet, Public};
 pub use lab::{Lab, Underlay};
 pub use machine::Machine;
-pub use mainline::{Implementation, Mainline};
+pub use mainline::{Implementation, Mainline, PublicDht};
 pub use meter::{
     InterfaceBytes, anonymous_kib, cpu_seconds, cpu_seconds_exact, median, peak_anonymous_kib,
     peak_rss_kib, quantile, rss_kib, stat_ticks, written_bytes,
@@ -140,3 +140,6 @@ pub fn wait_for<T>(patience: Duration, mut look: impl FnMut() -> Option<T>) -> O
         std::thread::sleep((start.elapsed() / 10).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX));
     }
 }
+
+/// The folder in which `cargo xtask test netns` stores packages that are not installed.
+pub const DOWNLOADS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");

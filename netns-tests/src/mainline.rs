@@ -5,20 +5,26 @@
 //! `hopmesh dht-node` answers only four-byte transaction IDs, and libtorrent uses two bytes.
 //! Queries in the other direction are answered, so a client that bootstraps from one of our nodes
 //! reaches both.
+//!
+//! [`Internet::public_dht`] has the two programs that most nodes on the internet run instead.
 
 use std::path::Path;
 use std::time::Duration;
 
-use crate::{Internet, Machine, Process};
+use crate::{DOWNLOADS, Internet, LinkConditions, Machine, Process, Underlay, hopmesh, with_mount};
 
 /// Number of nodes of each kind: twenty in total, the size of the closest set of a lookup, so that
 /// most nodes store each value.
 const OURS: usize = 12;
 const LIBTORRENTS: usize = 8;
+/// Number of Transmission's nodes in [`Internet::public_dht`].
+const TRANSMISSIONS: usize = 6;
+/// Unpacks Transmission from the folder `$1` into the folder `$0`, and runs it on port `$2`.
+const TRANSMISSION: &str = r#"cd "$0"
+dpkg-deb --extract "$1"/transmission-daemon_*.deb .
+exec usr/bin/transmission-daemon --foreground --config-dir config --dht --no-lpd --no-portmap --peerport "$2""#;
 /// Number of bootstrap nodes of each kind.
 const ENTRIES: usize = 3;
-/// A libtorrent node is ready when it knows this many others.
-const KNOWN: usize = (LIBTORRENTS - 1) / 2;
 /// The port of the Mainline DHT.
 const PORT: u16 = 6881;
 /// Timeout until twenty programs have started on a busy machine.
@@ -39,27 +45,67 @@ pub struct Mainline {
     libtorrents: Vec<(Machine, Process)>,
 }
 
+/// A DHT that machines find with their default settings. Dropping it stops all nodes.
+pub struct PublicDht {
+    transmissions: Vec<(Machine, Process)>,
+    libtorrents: Vec<(Machine, Process)>,
+}
+
 impl Internet {
+    /// Starts a DHT of libtorrent and Transmission. The latter answers sooner, but stores no items
+    /// and reports no addresses.
+    ///
+    /// # Panics
+    /// If a node does not start, or if libtorrent does not get to know Transmission.
+    #[must_use]
+    pub fn public_dht(&self) -> PublicDht {
+        let transmissions: Vec<_> = (0..TRANSMISSIONS)
+            .map(|number| {
+                let machine = self.public(&format!("tr{number}"));
+                let (folder, port) = (machine.folder().display().to_string(), PORT.to_string());
+                let process =
+                    machine.start(&["sh", "-ec", TRANSMISSION, &folder, DOWNLOADS, &port]);
+                (machine, process)
+            })
+            .collect();
+        let others = Vec::from_iter(transmissions.iter().map(|(machine, _)| listen(machine)));
+        let libtorrents = self.libtorrents(&others, Some(&LinkConditions::delay_ms(30)));
+        PublicDht {
+            transmissions,
+            libtorrents,
+        }
+    }
+
+    /// Starts libtorrent's nodes, and waits until each knows half of the others and of these nodes.
+    fn libtorrents(
+        &self,
+        others: &[String],
+        conditions: Option<&LinkConditions>,
+    ) -> Vec<(Machine, Process)> {
+        let machines: Vec<Machine> = (0..LIBTORRENTS)
+            .map(|number| self.public_on(&format!("lt{number}"), Underlay::V4, conditions))
+            .collect();
+        let all: Vec<String> = machines.iter().map(listen).chain(others.to_vec()).collect();
+        let started = machines.into_iter().enumerate().map(|(own, machine)| {
+            let process = libtorrent(&machine, own, &all);
+            (machine, process)
+        });
+        let libtorrents: Vec<(Machine, Process)> = started.collect();
+        for (_, process) in &libtorrents {
+            said(process, |text| {
+                text.lines().filter_map(known).next_back() >= Some((all.len() - 1) / 2)
+            });
+        }
+        libtorrents
+    }
+
     /// Starts a DHT of twenty nodes on this internet, and returns when it is complete.
     ///
     /// # Panics
     /// If a node does not start, or if the libtorrent nodes do not find each other.
     #[must_use]
     pub fn mainline(&self) -> Mainline {
-        let machines: Vec<Machine> = (0..LIBTORRENTS)
-            .map(|number| self.public(&format!("lt{number}")))
-            .collect();
-        let listen: Vec<String> = machines.iter().map(listen).collect();
-        let started = machines.into_iter().enumerate().map(|(own, machine)| {
-            let process = libtorrent(&machine, own, &listen);
-            (machine, process)
-        });
-        let libtorrents: Vec<(Machine, Process)> = started.collect();
-        for (_, process) in &libtorrents {
-            said(process, |text| {
-                text.lines().filter_map(known).next_back() >= Some(KNOWN)
-            });
-        }
+        let libtorrents = self.libtorrents(&[], None);
         let mut ours: Vec<(Machine, Process)> = Vec::new();
         for number in 0..OURS {
             let machine = self.public(&format!("dht{number}"));
@@ -70,6 +116,26 @@ impl Internet {
             said(process, |text| text.contains("listen"));
         }
         Mainline { ours, libtorrents }
+    }
+}
+
+impl PublicDht {
+    /// Gives a machine's commands the addresses of the default bootstrap hosts. The first is dead,
+    /// and no name server answers for the fourth.
+    ///
+    /// # Panics
+    /// If the machine's folder is not writable.
+    pub fn announce_to(&self, machine: &Machine) {
+        let [transmission, libtorrent] = [&self.transmissions, &self.libtorrents]
+            .map(|nodes| nodes[0].0.underlay4().expect("public machines have IPv4"));
+        let hosts = format!(
+            "{transmission} dht.libtorrent.org dht.transmissionbt.com\n\
+             {libtorrent} router.bt.ouinet.work\n"
+        );
+        let file = machine.folder().join("hosts");
+        std::fs::write(&file, hosts).expect("the test's folder must be writable");
+        let mount = format!("mount --bind '{}' /etc/hosts", file.display());
+        machine.install(&with_mount(&mount), &hopmesh());
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finding and keeping paths between nodes, and the datagrams on them.
 
+mod anywhere;
 mod astray;
 mod behind_nat;
 mod datagrams;

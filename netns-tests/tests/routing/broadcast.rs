@@ -8,13 +8,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use netns_tests::{
-    DEADLINE, Internet, Lab, Machine, NatKind, PathKind, Process, Up, await_path, hears, wait_until,
+    DEADLINE, DOWNLOADS, Internet, Lab, Machine, NatKind, PathKind, Process, Up, await_path, hears,
+    wait_until,
 };
 
 const PORT: u16 = 27_015;
 const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 2, 60);
-/// The folder in which `cargo xtask test netns` stores packages that are not installed.
-const DOWNLOADS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
 /// Unpacks avahi from the folder `$1` into the folder `$0`, and runs it under the host name `$2`.
 /// Its configuration is Debian's, with the change from the guide, and without D-Bus.
 const AVAHI: &str = r#"cd "$0"

@@ -122,6 +122,7 @@ pub(crate) const LAB: Packages = Packages {
         "resolvconf",
         "systemd-resolved",
         "tayga",
+        "transmission-daemon",
         "ufw",
     ],
 };

@@ -1,0 +1,166 @@
+//! Two machines with default settings, and without a third one, meet through a DHT of libtorrent
+//! and Transmission. The simulator measures how long that takes on the internet.
+
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use netns_tests::{
+    Internet, Ipv6, LinkConditions, Machine, NatKind, Plan, PublicDht, Router, Up, wait_until,
+};
+use rustix::process::Signal;
+
+/// Longer than `join` tries.
+const PATIENCE: Duration = Duration::from_secs(150);
+
+/// A NAS that has founded a network, and a laptop somewhere else.
+struct Lab {
+    nas: Machine,
+    address: IpAddr,
+    laptop: Machine,
+    home: Router,
+    away: NatKind,
+    ipv6: Ipv6,
+    _dht: PublicDht,
+    internet: Internet,
+}
+
+fn router(internet: &Internet, kind: NatKind, ipv6: Ipv6) -> Router {
+    let line = LinkConditions {
+        loss: 0.03,
+        ..LinkConditions::delay_ms(25)
+    };
+    internet.home(Plan::new(kind).ipv6(ipv6).wire(line))
+}
+
+/// Makes a machine with IPv6 send from a temporary address, as desktops do.
+fn use_temporary_address(machine: &Machine) {
+    if let Some(stable) = machine.underlay6() {
+        machine.shell(&format!(
+            "sysctl net.ipv6.conf.eth0.use_tempaddr=2
+            ip address change {stable}/64 dev eth0 mngtmpaddr nodad"
+        ));
+        machine.await_stable_addresses();
+        let route = machine.shell("ip route get 2a11:ffff::1");
+        assert!(!route.contains(&format!("src {stable} ")), "{route}");
+    }
+}
+
+impl Lab {
+    fn new(home: NatKind, away: NatKind, ipv6: Ipv6) -> Self {
+        let internet = Internet::new();
+        let dht = internet.public_dht();
+        let home = router(&internet, home, ipv6);
+        let (nas, laptop) = (
+            home.machine("nas"),
+            router(&internet, away, ipv6).machine("laptop"),
+        );
+        for machine in [&nas, &laptop] {
+            dht.announce_to(machine);
+            use_temporary_address(machine);
+        }
+        Self {
+            address: nas.up().v4.into(),
+            nas,
+            laptop,
+            home,
+            away,
+            ipv6,
+            _dht: dht,
+            internet,
+        }
+    }
+
+    fn join(&self) {
+        let invite = self.nas.invite(&[]);
+        self.meet("joins", || {
+            let joining = self.laptop.launch(&[], &["join", &invite], None);
+            let up = joining.wait_stdout(PATIENCE, |text| text.lines().find_map(Up::parse));
+            assert!(up.is_some(), "{}", joining.stderr());
+            self.laptop.adopt(joining);
+        });
+    }
+
+    /// Lets the laptop sleep until the NAS misses it, and wake behind another router.
+    fn wake_elsewhere(&self) {
+        self.laptop.unplug();
+        self.laptop.signal(Signal::STOP);
+        let _pings = self.nas.start(&["ping", &self.laptop_address()]);
+        wait_until("the NAS misses the laptop", PATIENCE, || {
+            (self.nas.status()["peers"][0]["state"] != "connected").then_some(())
+        });
+        self.laptop
+            .carry_to(&router(&self.internet, self.away, self.ipv6));
+        use_temporary_address(&self.laptop);
+        self.laptop.signal(Signal::CONT);
+    }
+
+    fn laptop_address(&self) -> String {
+        let status = self.nas.status();
+        status["peers"][0]["ipv4"].as_str().unwrap().to_owned()
+    }
+
+    /// Waits until the laptop reaches the NAS after an event.
+    fn meet(&self, what: &str, event: impl FnOnce()) {
+        let began = Instant::now();
+        event();
+        self.laptop.await_ping(self.address, PATIENCE);
+        println!("{what}: {:.1?}", began.elapsed());
+    }
+
+    fn join_and_wake(&self) {
+        self.join();
+        self.wake_elsewhere();
+        self.meet("wakes", || {});
+    }
+}
+
+#[test]
+fn behind_ordinary_nats_they_meet_after_every_change() {
+    let lab = Lab::new(
+        NatKind::PortRestricted,
+        NatKind::PortRestrictedX,
+        Ipv6::Absent,
+    );
+    lab.join_and_wake();
+    lab.meet("has a new home address", || lab.home.renumber());
+
+    let sockets = lab.laptop.shell("ss --udp --listening --numeric");
+    assert!(sockets.contains(":41820 "), "{sockets}");
+}
+
+#[test]
+fn a_laptop_on_a_hotspot_meets_its_home() {
+    Lab::new(NatKind::PortRestricted, NatKind::SymRandom, Ipv6::Absent).join_and_wake();
+}
+
+#[test]
+fn a_laptop_meets_its_home_behind_a_carrier() {
+    Lab::new(NatKind::SymRandom, NatKind::PortRestrictedX, Ipv6::Absent).join_and_wake();
+}
+
+#[test]
+fn behind_two_hard_nats_they_meet_over_ipv6() {
+    Lab::new(NatKind::SymRandom, NatKind::SymRandom, Ipv6::Firewall).join_and_wake();
+}
+
+#[test]
+fn behind_two_hard_nats_without_ipv6_they_say_why_and_what_helps() {
+    let lab = Lab::new(NatKind::SymRandom, NatKind::SymRandom, Ipv6::Absent);
+    let invite = lab.nas.invite(&[]);
+    let failed = lab
+        .laptop
+        .launch(&[], &["join", &invite], None)
+        .done(PATIENCE);
+    let text = failed.stdout + &failed.stderr;
+    assert!(
+        text.contains("a random port for each destination") && text.contains("enable IPv6"),
+        "{text}"
+    );
+
+    lab.laptop.carry_to(&lab.home);
+    lab.join();
+    lab.wake_elsewhere();
+    for machine in [&lab.laptop, &lab.nas] {
+        machine.await_problem("a random port for each destination");
+    }
+}
