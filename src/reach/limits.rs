@@ -31,9 +31,18 @@ pub(super) const RECHECK_AFTER_MIN: Duration = Duration::from_secs(60);
 pub(super) const ANSWER_WAIT_FIRST: Duration = Duration::from_millis(250);
 /// Retries of an unanswered request. Together with the timeout above, a silent router costs 1.75 s.
 pub(super) const ANSWER_RETRIES_MAX: usize = 2;
-/// Timeout of a UPnP search, which is sent by multicast and then by unicast. Devices may delay
-/// their response by up to 3 s, as the search allows.
-pub(super) const SEARCH_WAIT: Duration = Duration::from_millis(3500);
+/// Duration of a UPnP search. It lets devices delay their response by 2 s, and some take 3 s.
+pub(super) const SEARCH_WAIT: Duration = Duration::from_secs(5);
+/// Interval at which the search is sent: Wi-Fi often loses a multicast.
+pub(super) const SEARCH_REPEAT: Duration = Duration::from_secs(2);
+/// Descriptions of one router that are tried. It may also describe a media server or the like.
+pub(super) const LOCATIONS_MAX: usize = 4;
+/// Maximum length of a description, in bytes. Real ones have a few kilobytes.
+pub(super) const DESCRIPTION_LENGTH_MAX: usize = 256 << 10;
+/// WAN services of one router that are compared: a few lines, each in two or three versions.
+pub(super) const WAN_SERVICES_MAX: usize = 8;
+/// How long one of several WAN services may take to report its state and its address.
+pub(super) const SERVICE_WAIT: Duration = Duration::from_secs(5);
 /// Timeout of all UPnP requests for one mapping together: slow routers need seconds for each.
 pub(super) const UPNP_WAIT: Duration = Duration::from_secs(15);
 /// How long the release of a mapping may delay the shutdown of the daemon.
@@ -84,3 +93,12 @@ pub(crate) const NAT64_RETRY_MIN: Duration = Duration::from_secs(1);
 /// Interval at which the system is asked which interfaces are metered. It is also asked after each
 /// change of the network.
 pub(super) const METERED_INTERVAL: Duration = Duration::from_secs(30);
+
+/// How long a datagram of ours may keep the NAT or a firewall open for its destination. Few keep an
+/// idle flow for more than five minutes, and a session sends far more often than this.
+pub(super) const HOLE_LIFE: Duration = Duration::from_secs(30 * 60);
+/// Remote addresses for which we remember who sent first. A node has fewer sessions.
+pub(super) const CONTACTS_MAX: usize = 4096;
+
+/// Timeout of the test for NAT loopback, with the lookup of a name. The router is one hop away.
+pub(super) const LOOPBACK_WAIT: Duration = Duration::from_millis(1500);

@@ -8,6 +8,7 @@
 //! last seconds instead of hours.
 
 mod house;
+mod quirks;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -140,7 +141,7 @@ fn refused(parts: &[&str], protocols: &[Protocol]) -> String {
     let refused = report
         .answers
         .iter()
-        .all(|(_, answer)| matches!(answer, RouterResponse::Refused(_)));
+        .all(|(_, it)| matches!(it, RouterResponse::Refused(_) | RouterResponse::NoAddress));
     let log = || {
         house
             .daemon
@@ -171,10 +172,28 @@ fn the_error_of_a_router_without_permission_is_reported() {
 fn the_error_of_a_router_behind_another_nat_is_reported() {
     // Its only external address is a documentation address, which miniupnpd regards as private.
     let said = refused(&[ALL_PROTOCOLS, ALLOW], &Protocol::ALL);
-    assert!(
-        said.contains(": PCP: ") && said.contains("; NAT-PMP: ") && said.contains("; UPnP: "),
-        "{said}"
-    );
+    for protocol in ["NAT-PMP", "UPnP"] {
+        let reason = format!("; {protocol}: the router has no public address");
+        assert!(said.contains(&reason), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_router_that_answers_only_multicast_is_found_through_a_firewall() {
+    let mut house = House::new();
+    house.serve(&[ADDRESS, ALL_PROTOCOLS, ALLOW]);
+    let filter = |rules: &str| {
+        format!(
+            "nft 'table ip own {{\n chain in {{ type filter hook input priority 0; {rules}; }}\n}}'"
+        )
+    };
+    let unicast = format!("ip daddr {GATEWAY} udp dport 1900 drop");
+    house.router.shell(&filter(&unicast));
+    house.home.shell(&filter("ct state new drop"));
+
+    let mut actor = house.actor(7200, &[Protocol::Upnp], HOME);
+    assert_eq!(house.mapped(&mut actor).external, (OUTSIDE, PORT).into());
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(crate) enum RouterResponse {
     Silent,
     /// A rejection, with the error message.
     Refused(String),
+    /// The router has no public address, and so maps no port.
+    NoAddress,
     /// A mapping.
     Granted,
 }
@@ -46,16 +48,22 @@ pub(crate) enum MappingOutcome {
 }
 
 impl RouterResponse {
-    /// A rejection. The message is shortened and stripped of control characters, because it may
-    /// come from the router.
+    /// A rejection. The message may come from the router, so it is shortened, and loses control
+    /// characters and XML.
     pub(super) fn refused(text: impl fmt::Display) -> Self {
         let text = text.to_string();
-        Self::Refused(
-            text.chars()
-                .filter(|c| !c.is_control())
-                .take(ERROR_TEXT_LENGTH_MAX)
-                .collect(),
-        )
+        let words = text.split('<').next().unwrap_or_default();
+        let words = words.trim_end_matches([':', ' ']).chars();
+        let printable = words.filter(|c| !c.is_control());
+        Self::Refused(printable.take(ERROR_TEXT_LENGTH_MAX).collect())
+    }
+}
+
+impl Report {
+    /// Whether the router has answered that it has no public address.
+    pub(crate) fn lacks_address(&self) -> bool {
+        let mut answers = self.answers.iter();
+        answers.any(|(_, answer)| *answer == RouterResponse::NoAddress)
     }
 }
 
@@ -94,6 +102,9 @@ impl fmt::Display for Report {
                         RouterResponse::Silent => write!(f, "{}: no answer", protocol.as_str())?,
                         RouterResponse::Refused(text) => {
                             write!(f, "{}: {text}", protocol.as_str())?
+                        }
+                        RouterResponse::NoAddress => {
+                            write!(f, "{}: the router has no public address", protocol.as_str())?
                         }
                         RouterResponse::Granted => {
                             write!(f, "{}: the mapping was lost", protocol.as_str())?
@@ -136,7 +147,7 @@ mod tests {
             (Protocol::Pcp, RouterResponse::Silent),
             (
                 Protocol::Upnp,
-                RouterResponse::refused("not\u{1b}[2J authorized"),
+                RouterResponse::refused("not\u{1b}[2J authorized: <?xml version"),
             ),
         ];
         assert_eq!(

@@ -142,6 +142,7 @@ async fn by_pcp(
         Ok(mapping) => mapping,
         Err(pcp::Failure::Socket(error)) => return Err(from_io(&error)),
         Err(pcp::Failure::Timeout) => return Err(RouterResponse::Silent),
+        Err(pcp::Failure::NetworkFailure(_)) => return Err(RouterResponse::NoAddress),
         Err(failure) => return Err(RouterResponse::refused(failure)),
     };
 
@@ -209,9 +210,7 @@ pub(super) fn usable(ip: IpAddr) -> Result<Ipv4Addr, RouterResponse> {
         ));
     };
     if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast() {
-        return Err(RouterResponse::refused(
-            "the router has no external address",
-        ));
+        return Err(RouterResponse::NoAddress);
     }
     Ok(ip)
 }
@@ -221,6 +220,8 @@ fn from_nat_pmp(failure: natpmp::Failure) -> RouterResponse {
         from_io(error)
     } else if matches!(failure, natpmp::Failure::Timeout) {
         RouterResponse::Silent
+    } else if matches!(failure, natpmp::Failure::NetworkFailure) {
+        RouterResponse::NoAddress
     } else {
         RouterResponse::refused(failure)
     }

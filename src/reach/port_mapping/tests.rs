@@ -278,7 +278,7 @@ async fn mapping_fails_without_an_external_address_or_with_a_zero_lifetime() {
     assert!(
         report
             .to_string()
-            .ends_with("the router has no external address"),
+            .ends_with("the router has no public address"),
         "{report}"
     );
 }
