@@ -19,6 +19,31 @@ const SYNONYMS: [(&str, &[&str]); 6] = [
     ("revoke", &["remove", "rm", "delete"]),
 ];
 
+/// What to do instead of the options that `tailscale up` has.
+const OPTIONS_OF_UP: [(&[&str], &str); 6] = [
+    (
+        &["--authkey", "--auth-key", "--login-server"],
+        "to join a network, run `hopmesh join`, and paste an invite",
+    ),
+    (
+        &["--advertise-routes"],
+        "afterwards, run `hopmesh route advertise PREFIX`",
+    ),
+    (
+        &["--accept-routes"],
+        "approved subnets need no option, and `hopmesh route list` shows them",
+    ),
+    (
+        &["--advertise-exit-node"],
+        "afterwards, run `hopmesh exit offer`",
+    ),
+    (
+        &["--exit-node"],
+        "afterwards, run `hopmesh exit use MACHINE`",
+    ),
+    (&["--hostname"], "use --machine-name"),
+];
+
 /// Explains the `error` that the parser has found in `arguments`, which start with the program's
 /// name.
 pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure {
@@ -36,6 +61,13 @@ pub(super) fn explain(mut error: clap::Error, arguments: &[OsString]) -> Failure
         outer.find_subcommand(word).unwrap_or(outer)
     });
     let is_top_level = std::ptr::eq(command, &program);
+
+    let is_start = ["up", "join", "login"].contains(&command.get_name());
+    let mut foreign = OPTIONS_OF_UP.iter();
+    let foreign = foreign.find(|(options, _)| options.contains(&word.as_str()));
+    if is_start && let Some((_, instead)) = foreign {
+        return Failure::Usage(format!("there is no option {word}: {instead}"));
+    }
 
     let similar = error.remove(ContextKind::SuggestedSubcommand);
     let synonym = SYNONYMS

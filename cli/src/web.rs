@@ -20,12 +20,13 @@ mod settings;
 mod tests;
 mod view;
 
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::{env, io};
 
 use clap::Args;
 use cmdline::{Context, Failure};
+use platform::seat;
 use platform::terminal::Interruption;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -76,6 +77,7 @@ impl Web {
         // Only operators and desktop users may make this call. For others, the first page would
         // fail.
         daemon.call(async |client| client.diagnosis().mesh(api::MeshRequest {}).await)?;
+        let machine = daemon.status()?.node.unwrap_or_default().name;
 
         let (runtime, daemon) = daemon.into_reconnecting(context);
         runtime.block_on(async {
@@ -88,9 +90,11 @@ impl Web {
             };
             let listener = TcpListener::bind(asked).await.map_err(cannot)?;
 
-            let (auth, url) = Auth::new(listener.local_addr().map_err(cannot)?);
-            let hint = "This URL works once, in a browser on this machine. Press Ctrl-C to stop.";
-            context.print(&json!({ "url": url }), [&url, hint])?;
+            let address = listener.local_addr().map_err(cannot)?;
+            let (auth, url) = Auth::new(address);
+            let mut lines = vec![url.clone()];
+            lines.extend(hints(address, &machine));
+            context.print(&json!({ "url": url }), lines)?;
 
             serve(
                 listener,
@@ -101,4 +105,20 @@ impl Web {
             Ok(())
         })
     }
+}
+
+/// How to open the console, which listens at `address` on `machine`.
+fn hints(address: SocketAddr, machine: &str) -> Vec<String> {
+    let once = "This URL works once, in a browser on this machine. Press Ctrl-C to stop.";
+    if seat::has_desktop() {
+        return vec![once.to_owned()];
+    }
+
+    let account = env::var("SUDO_USER").or_else(|_| env::var("USER"));
+    let login = account.map_or_else(|_| machine.to_owned(), |name| format!("{name}@{machine}"));
+    vec![
+        once.to_owned(),
+        "To use the browser of another machine, run this there, and then open the URL:".to_owned(),
+        format!("  ssh -N -L {}:{address} {login}", address.port()),
+    ]
 }

@@ -72,6 +72,7 @@ pub mod poll;
 pub mod process;
 pub mod proxy;
 pub mod reverse_proxy;
+pub mod seat;
 pub mod service;
 pub mod signal;
 pub mod ssh;

@@ -114,6 +114,16 @@ pub fn announce(
         context
             .print_line("It is a provisional member until an admin is online and confirms it.")?;
     }
+    // Only a founder gets an invite or a link.
+    if change == Change::NewMember && invite.is_some() {
+        let founded = format!(
+            "This machine has founded a new network. To join an existing one instead, run `{}`, \
+             and then `hopmesh join` with an invite from there.",
+            context.command_line("leave")
+        );
+        context.print_line("")?;
+        context.print_lines(sdk::wrap(&founded, context.screen.columns))?;
+    }
     if change == Change::NewMember && !context.other_networks().is_empty() {
         context.print_line(format!(
             "This machine is in several networks: select this one with --network {name}."
@@ -251,7 +261,7 @@ mod tests {
                 &mut Context::new(Global::default(), &mut out),
                 status(),
                 invite.map(str::to_owned),
-                Change::Started,
+                Change::NewMember,
             )
             .unwrap();
             String::from_utf8(out).unwrap()
@@ -269,6 +279,10 @@ mod tests {
         }
         assert!(
             !output.contains('█') && output.lines().all(|line| line.len() <= 80),
+            "{output}"
+        );
+        assert!(
+            output.contains("founded a new network") && output.contains("`hopmesh leave`"),
             "{output}"
         );
         let output = print(None);

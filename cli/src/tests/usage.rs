@@ -305,6 +305,19 @@ fn an_unknown_command_gets_one_suggestion() {
 }
 
 #[test]
+fn an_option_of_another_program_leads_to_our_command() {
+    for (option, command) in [
+        ("--authkey=secret", "`hopmesh join`"),
+        ("--advertise-routes", "`hopmesh route advertise PREFIX`"),
+    ] {
+        let done = hopmesh(&["up", option]);
+        assert_eq!(done.code, 2);
+        assert!(done.err.contains(command), "{}", done.err);
+        assert!(!done.err.contains("secret"), "{}", done.err);
+    }
+}
+
+#[test]
 fn wrong_arguments_show_the_examples_of_the_command() {
     let error = hopmesh(&["dns", "add", "printer", "192.168.9.20"]).err;
     assert!(
