@@ -53,9 +53,9 @@ pub use start::{Member, Mode, Opened, can_create_tun};
 pub use crate::dial::Dialer;
 pub use crate::dns::{Counters as DnsCounters, DnsView, ViewData, is_answerable};
 pub use crate::driver::{
-    Closed, Driver, Event, FirewallView, GuestState, Instruction, Launch, Lookups, OutsideView,
-    Pings, Pong, Progress, Prompter, Reachability, Report, Rotated, Services, Shutdown, Snapshots,
-    StartParams, Withdrawn, ZONES_MAX, ZoneWatch, speedtest, vwire_devices,
+    Closed, Driver, Event, FirewallView, GuestEndpoints, GuestState, Instruction, Launch, Lookups,
+    OutsideView, Pings, Pong, Progress, Prompter, Reachability, Report, Rotated, Services,
+    Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch, speedtest, vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::flow_table::FlowTable;
@@ -67,4 +67,5 @@ pub use crate::net::{Connection, Datagrams, Diversion, Network};
 pub use crate::proxy::{
     Callers, Counters as ProxyCounters, ProxiedServiceView, ServiceProxy, relay,
 };
+pub use crate::reach::loopback::has_loopback;
 pub use crate::stream::WebConnector;

@@ -17,20 +17,22 @@ impl From<problem::Notice> for Notice {
     }
 }
 
-impl From<&problem::OutsideAccess> for crate::OutsideAccess {
-    fn from(access: &problem::OutsideAccess) -> Self {
-        let verdict = match access.verdict() {
+impl From<&problem::Outside> for crate::OutsideAccess {
+    fn from(outside: &problem::Outside) -> Self {
+        let verdict = match outside.verdict() {
             problem::Verdict::Reachable => crate::OutsideVerdict::Reachable,
+            problem::Verdict::DhtOnly => crate::OutsideVerdict::DhtOnly,
             problem::Verdict::Unreachable => crate::OutsideVerdict::Unreachable,
             problem::Verdict::Unknown => crate::OutsideVerdict::Unspecified,
         };
 
         Self {
             verdict: verdict.into(),
-            code: access.code(),
-            fields: access.fields(),
-            summary: access.summary(),
-            next_step: access.next_step().unwrap_or_default(),
+            code: outside.access.code(),
+            fields: outside.access.fields(),
+            summary: outside.summary(),
+            next_step: outside.access.next_step().unwrap_or_default(),
+            can_meet: outside.can_meet,
         }
     }
 }
@@ -59,7 +61,9 @@ impl crate::StatusReply {
             return Some(reported.clone());
         };
 
-        let dropped = problem::OutsideAccess::of_firewall(problems);
+        let can_meet = open.can_meet;
+        let dropped = problem::OutsideAccess::of_firewall(problems)
+            .map(|access| problem::Outside { access, can_meet });
         Some(dropped.as_ref().map_or_else(|| open.clone(), Into::into))
     }
 }
@@ -88,7 +92,7 @@ impl From<&problem::Problem> for Problem {
 
 #[cfg(test)]
 mod tests {
-    use problem::{OutsideAccess, Problem, Traffic};
+    use problem::{Outside, OutsideAccess, Problem, Traffic};
 
     fn drops(traffic: Traffic, is_tcp_only: bool) -> Problem {
         Problem::FirewallDrops {
@@ -107,10 +111,14 @@ mod tests {
         if_open: Option<&OutsideAccess>,
         found: &[Problem],
     ) -> String {
+        let message = |access: &OutsideAccess| {
+            let (access, can_meet) = (access.clone(), false);
+            crate::OutsideAccess::from(&Outside { access, can_meet })
+        };
         let status = crate::StatusReply {
-            outside: Some(reported.into()),
+            outside: Some(message(reported)),
             firewall: Some(crate::Firewall {
-                outside_if_open: if_open.map(Into::into),
+                outside_if_open: if_open.map(message),
                 ..<_>::default()
             }),
             ..<_>::default()

@@ -96,7 +96,7 @@ fn create(
             context.print_lines([&format!("Share of {holder}, network {network}:"), ""])?;
         }
         context.print_lines([&key.line, ""])?;
-        context.print_lines(qr::lines(&key.line))?;
+        context.print_lines(qr::lines(&key.line, "", context.screen))?;
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ pub(super) fn outside(
     let tone = match access.verdict() {
         api::OutsideVerdict::Reachable => Tone::Good,
         api::OutsideVerdict::Unreachable => Tone::Warning,
-        api::OutsideVerdict::Unspecified => Tone::Plain,
+        api::OutsideVerdict::DhtOnly | api::OutsideVerdict::Unspecified => Tone::Plain,
     };
     let text = clean(&hint::adapt(&access.text(), program));
     let lines = wrap(&text, screen.columns).into_iter();

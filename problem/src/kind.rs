@@ -177,6 +177,11 @@ pub enum Problem {
     UplinkMissing { interface: String },
     /// The only route to the internet leads through an interface in `uplinks.exclude`.
     UplinkExcluded { interface: String },
+    /// The configurations of these guests have an endpoint that is no longer this machine's.
+    GuestEndpointStale {
+        guests: Vec<String>,
+        endpoint: String,
+    },
 
     // Findings of netcheck.
     /// UDP reaches no peer, and TCP does.

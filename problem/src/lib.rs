@@ -31,7 +31,7 @@ pub use detail::{
 pub use kind::Problem;
 pub use ledger::LEDGER_DAMAGE;
 pub use limit::Limit;
-pub use outside::{OutsideAccess, Verdict};
+pub use outside::{Outside, OutsideAccess, Verdict};
 pub use path::{PathAdvice, PathReason};
 pub use phrases::{accept_setting, firewall_reason, firewall_remedy};
 pub use role::RoleReason;

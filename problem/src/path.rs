@@ -197,8 +197,8 @@ impl fmt::Display for PathAdvice {
                 )
             }
             Self::ForwardPort => f.write_str(
-                "Turn on UPnP, PCP or NAT-PMP on one of the two routers, or forward a UDP port to \
-                 the machine behind it and add it to `addresses.advertise`.",
+                "If one of the two stays in one place, turn on UPnP, PCP or NAT-PMP on its router, \
+                 or forward a UDP port to it and add that to `addresses.advertise`.",
             ),
             Self::EnableIpv6Here { peer } => {
                 write!(f, "Enable IPv6 on this machine; {peer} already has it.")

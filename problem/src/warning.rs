@@ -32,8 +32,13 @@ pub enum Warning {
     CertificatesOutliveAdmin { admin: String, days: u16 },
     /// A suspension does not block this machine of the user, because it is an admin.
     AdminNotSuspended { admin: String },
-    /// A new guest may reach this machine only from its local network.
-    GuestEndpointUnconfirmed { port: u16 },
+    /// A new guest reaches its host only from the host's local network. `next_step` changes that.
+    GuestEndpointUnconfirmed { port: u16, next_step: String },
+    /// The host's firewall drops the packets of a new guest. `commands` allow them.
+    GuestBlocked {
+        guest: String,
+        commands: Vec<String>,
+    },
 
     // The access policy.
     /// The expectation in this line does not hold.
@@ -126,12 +131,15 @@ impl fmt::Display for Warning {
                 "{admin} can sign HTTPS certificates for up to {days} more days, and those that it \
                  has got for itself last up to a year: if {admin} is in the wrong hands, run `hopmesh ca replace`"
             ),
-            Self::GuestEndpointUnconfirmed { port } => write!(
+            Self::GuestEndpointUnconfirmed { next_step, .. } => write!(
                 f,
-                "No peer has reached this machine from outside, so the guest may only be able to \
-                 connect from this machine's local network: forward UDP port {port} on the \
-                 router, or set `addresses.advertise` in the configuration to a public address or \
-                 DNS name, or add the guest on another machine."
+                "This works only at home, in the local network of the guest's host. {next_step}"
+            ),
+            Self::GuestBlocked { guest, commands } => write!(
+                f,
+                "There is no QR code, because this machine's firewall drops the guest's packets. \
+                 Run `{}`, and then `hopmesh guest renew {guest}`.",
+                commands.join(" && ")
             ),
 
             // The access policy.

@@ -359,6 +359,14 @@ impl Problem {
                  machines on local networks can be reached."
             ))
             .remedy("Connect another interface, or remove it from `uplinks.exclude`."),
+            Self::GuestEndpointStale { guests, endpoint } => warning(format!(
+                "The code of {} leads to {endpoint}, which is no longer this machine's address.",
+                listed(guests)
+            ))
+            .remedy(
+                "Run `hopmesh guest renew NAME`, and scan the new code. A dynamic DNS name in \
+                 `addresses.advertise` outlasts changes of the public address.",
+            ),
 
             // Findings of netcheck.
             Self::UdpBlocked => {
@@ -372,8 +380,8 @@ impl Problem {
                  such NATs are relayed.",
             )
             .remedy(
-                "If the router is yours, turn on UPnP, PCP or NAT-PMP, or forward a UDP port and \
-                 add it to `addresses.advertise`.",
+                "IPv6 avoids that. So does an open port on a machine that stays in one place: \
+                 `hopmesh netcheck` there shows how.",
             ),
             Self::DhtSilent => warning("The DHT does not answer.")
                 .remedy("Check that UDP to the internet is allowed, or set `dht.bootstrap`."),

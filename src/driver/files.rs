@@ -3,6 +3,7 @@
 use problem::Problem;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::guest_endpoints::GuestCode;
 use super::state::{self, GuestEndpoint};
 use crate::error::CallError;
 use crate::proxy::SavedOwners;
@@ -20,6 +21,8 @@ pub(super) struct StateFiles {
     behind: Option<String>,
     /// The guests' last known addresses, as last saved.
     guest_places: Vec<GuestEndpoint>,
+    /// What the guests' configurations contain.
+    guest_codes: Vec<GuestCode>,
     /// The saved users of the published ports.
     port_owners: SavedOwners,
 }
@@ -27,6 +30,7 @@ pub(super) struct StateFiles {
 impl StateFiles {
     pub(super) fn new(directory: StateDirectory) -> Self {
         let guest_places = state::load_places(&directory);
+        let guest_codes = state::load_guest_codes(&directory);
         let port_owners = state::load_port_owners(&directory);
         let mut files = Self {
             directory,
@@ -34,6 +38,7 @@ impl StateFiles {
             unwritten: BTreeMap::new(),
             behind: None,
             guest_places,
+            guest_codes,
             port_owners,
         };
         files.catch_up();
@@ -178,6 +183,17 @@ impl StateFiles {
             if let Err(error) = state::save_places(&self.directory, &self.guest_places) {
                 tracing::warn!("cannot save the guests' addresses: {error}");
             }
+        }
+    }
+
+    pub(super) fn guest_codes(&self) -> &[GuestCode] {
+        &self.guest_codes
+    }
+
+    pub(super) fn save_guest_codes(&mut self, codes: Vec<GuestCode>) {
+        self.guest_codes = codes;
+        if let Err(error) = state::save_guest_codes(&self.directory, &self.guest_codes) {
+            tracing::warn!("cannot save the guests' endpoints: {error}");
         }
     }
 

@@ -20,6 +20,7 @@ pub(crate) mod enrol;
 mod events;
 mod files;
 mod firewall;
+mod guest_endpoints;
 mod guest_leases;
 mod http_proxy;
 mod inputs;
@@ -51,6 +52,7 @@ mod zone_watch;
 pub use crate::guests::GuestState;
 pub use crate::worker::vwire_devices;
 pub use firewall::FirewallView;
+pub use guest_endpoints::GuestEndpoints;
 pub use http_proxy::save_proxy;
 pub use inputs::Event;
 pub use lifecycle::{Closed, Shutdown};
@@ -354,7 +356,9 @@ impl Driver {
             match message {
                 ToNode::Slow(input, remote) => {
                     self.shared.backlog.leave(&input);
-                    self.node.handle_slow(input, remote, clock::now());
+                    let now = clock::now();
+                    self.reach.first_contacts.handle_received(remote, now);
+                    self.node.handle_slow(input, remote, now);
                 }
                 ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
                 ToNode::Dht(from, bytes) => self.discovery.handle_dht_response(from, &bytes),

@@ -16,7 +16,7 @@ impl Driver {
     pub(crate) fn drain_outputs(&mut self) {
         let mut has_packets = false;
         loop {
-            match self.node.poll_output(clock::now()) {
+            match self.next_output() {
                 Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. }
                     if !self.reach.allows(remote) => {}
                 Output::Transmit { remote, bytes, ttl } => {
@@ -125,6 +125,16 @@ impl Driver {
         };
         self.discovery
             .run_dht(send, &mut self.node, self.files.directory())
+    }
+
+    /// Every datagram of the Node may open a hole, so each is noted.
+    fn next_output(&mut self) -> Output {
+        let now = clock::now();
+        let output = self.node.poll_output(now);
+        if let Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. } = output {
+            self.reach.first_contacts.handle_sent(remote, now);
+        }
+        output
     }
 
     fn dial(&self, to: overlay::StreamAddress) {

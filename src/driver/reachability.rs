@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use wire::Candidate;
 
 use super::report;
+use crate::reach::first_contact::FirstContacts;
 use crate::reach::metered::MeteredInterfaces;
 use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, PortMapping, Report};
 use crate::reach::resolve::resolve;
@@ -39,8 +40,16 @@ pub(super) struct Reachability {
     advertised: Vec<Candidate>,
     /// See [`Self::has_link`]; true as long as that is unknown.
     has_link: bool,
+    /// The addresses of the machine's interfaces that others may learn.
+    local: Vec<IpAddr>,
+    /// The IPv4 router, and our address in its network.
+    gateway: Option<GatewayLink>,
+    /// Who began the exchange with each address.
+    pub(super) first_contacts: FirstContacts,
     mapping: Option<PortMapping>,
     mapping_view: PortMappingView,
+    /// A public address that differs from the mapping's, and has caused a renewal.
+    contradicted_by: Option<IpAddr>,
     stun: StunClient,
     /// When the STUN client must be polled again.
     stun_at: Option<Instant>,
@@ -92,12 +101,16 @@ impl Reachability {
             interface: interface.to_owned(),
             advertised: advertised(settings),
             has_link: true,
+            local: vec![],
+            gateway: None,
+            first_contacts: FirstContacts::default(),
             mapping: mapping.map(|port| PortMapping::start(Params::new(port))),
             mapping_view: if mapping.is_some() {
                 PortMappingView::Asking
             } else {
                 PortMappingView::Off
             },
+            contradicted_by: None,
             stun: StunClient::new(&settings.stun.servers, clock::now()),
             stun_at: None,
             resolving: JoinSet::new(),
@@ -163,6 +176,21 @@ impl Reachability {
     /// The addresses from the configuration that others may dial.
     pub(super) fn advertised(&self) -> &[Candidate] {
         &self.advertised
+    }
+
+    /// The addresses of the machine's interfaces that others may learn.
+    pub(super) fn local(&self) -> &[IpAddr] {
+        &self.local
+    }
+
+    /// The IPv4 router, and our address in its network.
+    pub(super) fn gateway(&self) -> Option<GatewayLink> {
+        self.gateway
+    }
+
+    /// The state of the port mapping.
+    pub(super) fn mapping(&self) -> &PortMappingView {
+        &self.mapping_view
     }
 
     /// Whether an interface with a carrier has an address, or an address that nobody can dial has a
@@ -317,6 +345,7 @@ impl Reachability {
                 .any(is_omitted);
 
         local.retain(|address| self.uplinks.may_advertise(address.ip));
+        self.local = local.iter().map(|address| address.ip).collect();
         // An address that the owner advertises is meant to be used.
         let is_backup = |ip: &IpAddr| {
             let is_advertised = self
@@ -356,7 +385,6 @@ impl Reachability {
     /// Updates the router that is asked for a port mapping.
     pub(super) async fn refresh_gateway(&mut self) {
         self.stun.handle_network_change(clock::now());
-        let Some(mapping) = &self.mapping else { return };
         let gateway = self.underlay.default_gateway().await.ok().flatten();
         let gateway = gateway.filter(|it| {
             matches!(
@@ -364,10 +392,27 @@ impl Reachability {
                 Use::Full | Use::Backup
             )
         });
-        mapping.set_network(gateway.map(|g| GatewayLink {
+        self.gateway = gateway.map(|g| GatewayLink {
             gateway: g.gateway,
             local: g.local,
-        }));
+        });
+        if let Some(mapping) = &self.mapping {
+            mapping.set_network(self.gateway);
+        }
+    }
+
+    /// Renews the mapping early if others see us at a new address. A router does not announce that.
+    pub(super) fn check_mapping(&mut self, public: &[IpAddr]) {
+        let (Some(mapping), PortMappingView::Mapped { external, .. }) =
+            (&self.mapping, &self.mapping_view)
+        else {
+            return;
+        };
+        let mut seen = public.iter().copied();
+        let other = seen.find(|ip| ip.is_ipv4() && *ip != external.ip());
+        if std::mem::replace(&mut self.contradicted_by, other) != other && other.is_some() {
+            mapping.set_network(self.gateway);
+        }
     }
 
     /// Opens a stream that the Node has requested. `needs_mesh`: see [`Streams::dial_member`].
@@ -504,6 +549,7 @@ fn view_of(report: &Report) -> PortMappingView {
         },
         MappingOutcome::NoGateway | MappingOutcome::Failed { .. } => PortMappingView::Failed {
             why: report.to_string(),
+            lacks_address: report.lacks_address(),
         },
     }
 }

@@ -20,6 +20,7 @@ pub use self::damage::missing_essential;
 use self::damage::{
     load_ledger, load_precious, load_rebuildable, missing, must_be_unused, unreadable,
 };
+use super::guest_endpoints::GuestCode;
 use crate::proxy::SavedOwners;
 use crate::store::{StateDirectory, StateFile, StoreError};
 use platform::clock;
@@ -48,6 +49,9 @@ const DHT_CONTACTS_MAX: usize = 8;
 
 /// The guests' last known addresses.
 const PLACES: StateFile = StateFile::rebuildable("places");
+
+/// What the guests' configurations contain, without their keys.
+const GUEST_CODES: StateFile = StateFile::precious("guest-codes");
 
 /// The user to whom each port of a published server belongs.
 const PORT_OWNERS: StateFile = StateFile::precious("port-owners");
@@ -443,6 +447,19 @@ pub(super) fn save_places(
     places: &Vec<GuestEndpoint>,
 ) -> Result<(), StoreError> {
     directory.write_or_defer(PLACES, &wire::cbor::encode(places))
+}
+
+/// What the guests' configurations contain. Empty if the file is missing or damaged.
+pub(super) fn load_guest_codes(directory: &StateDirectory) -> Vec<GuestCode> {
+    load_or_default(directory, GUEST_CODES)
+}
+
+/// Saves what the guests' configurations contain.
+pub(super) fn save_guest_codes(
+    directory: &StateDirectory,
+    codes: &Vec<GuestCode>,
+) -> Result<(), StoreError> {
+    directory.write_or_defer(GUEST_CODES, &wire::cbor::encode(codes))
 }
 
 /// The users of the published ports. Empty if the file is missing or damaged.

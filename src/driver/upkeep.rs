@@ -99,8 +99,9 @@ impl Driver {
         self.host.refresh_exit_servers(&self.node);
         self.host.expire_addresses(self.files.directory());
         self.shared.udp.retry_segmentation();
-        self.shared
-            .set_public_addresses(self.node.peering().public_addresses(clock::now()));
+        let public = self.node.peering().public_addresses(clock::now());
+        self.reach.check_mapping(&public);
+        self.shared.set_public_addresses(public);
         if self.host.polls_networks(&self.node) {
             self.host
                 .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())

@@ -76,6 +76,7 @@ impl Driver {
         problems.extend(self.discovery.dht_problem(view));
         problems.extend(self.reach.stream_problems(&self.node));
         problems.extend(self.reach.uplink_problems());
+        problems.extend(self.stale_guest_codes());
         problems.extend(self.host.problems());
         problems.extend(self.node.certificates().certificate_problems(clock::now()));
         problems.extend(self.trust_problem(view));

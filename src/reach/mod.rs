@@ -5,7 +5,9 @@
 //! verify. This folder must never change a path, a session or the machine's settings, and must
 //! never send from the data socket: it returns the bytes to send.
 
+pub(crate) mod first_contact;
 pub(crate) mod limits;
+pub(crate) mod loopback;
 pub(crate) mod metered;
 pub(crate) mod nat64;
 pub(crate) mod port_mapping;

@@ -181,11 +181,13 @@ fn describe_new(share: &Summary) -> String {
     let mut parts = vec![];
     if std::io::stdout().is_terminal() {
         // Capital letters make the code a third smaller.
-        let code = share
-            .url
-            .as_deref()
-            .map_or_else(|| sdk::qr::lines(&share.link), sdk::qr::exact_lines);
-        parts.push(code.join("\n"));
+        let screen = Screen::of_stdout();
+        let code = match &share.url {
+            Some(url) => sdk::qr::exact_lines(url, "", screen),
+            None => sdk::qr::lines(&share.link, "", screen),
+        };
+        let rows: Vec<String> = code.iter().map(ToString::to_string).collect();
+        parts.push(rows.join("\n"));
     }
     parts.push(format!(
         "Sharing {} ({}). On any other machine, run:",

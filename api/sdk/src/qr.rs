@@ -4,17 +4,22 @@
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
 
-/// The lines of the QR code, for light text on a dark terminal. Empty if `text` is too long.
+use crate::{Line, Screen, Tone};
+
+/// The lines of the QR code, each after `prefix`. Empty if `text` is too long.
+///
+/// Many scanners read no inverted code, so it has its own colours. A screen without colours needs a
+/// dark background.
 ///
 /// Invites are not case-sensitive, and capital letters make the code a third smaller.
 #[must_use]
-pub fn lines(text: &str) -> Vec<String> {
-    exact_lines(&text.to_ascii_uppercase())
+pub fn lines(text: &str, prefix: &str, screen: Screen) -> Vec<Line> {
+    exact_lines(&text.to_ascii_uppercase(), prefix, screen)
 }
 
 /// Like [`lines`], for case-sensitive text.
 #[must_use]
-pub fn exact_lines(text: &str) -> Vec<String> {
+pub fn exact_lines(text: &str, prefix: &str, screen: Screen) -> Vec<Line> {
     let Ok(code) = QrCode::with_error_correction_level(text, EcLevel::L) else {
         return Vec::new();
     };
@@ -23,7 +28,12 @@ pub fn exact_lines(text: &str) -> Vec<String> {
         .dark_color(Dense1x2::Light)
         .light_color(Dense1x2::Dark)
         .build();
-    image.lines().map(str::to_owned).collect()
+    let line = |row| {
+        let mut line = Line::from(prefix);
+        line.push(screen, Tone::Picture, row);
+        line
+    };
+    image.lines().map(line).collect()
 }
 
 /// The rows of the QR code and its quiet zone, with `#` for each dark module. Empty if `text` is
@@ -48,10 +58,9 @@ mod tests {
 
     #[test]
     fn a_code_is_square_and_fits_a_terminal() {
-        let lines = lines(&format!(
-            "hopmesh1{}",
-            "abcdefghijklmnopqrstuvwxyz234567".repeat(8)
-        ));
+        let invite = format!("hopmesh1{}", "abcdefghijklmnopqrstuvwxyz234567".repeat(8));
+        let lines = lines(&invite, "", Screen::default());
+        let lines: Vec<String> = lines.iter().map(Line::to_string).collect();
         let width = lines[0].chars().count();
         assert!(
             width <= 80,
@@ -73,6 +82,21 @@ mod tests {
 
     #[test]
     fn oversized_text_yields_no_qr_code() {
-        assert!(lines(&"x".repeat(8000)).is_empty());
+        assert!(lines(&"x".repeat(8000), "", Screen::default()).is_empty());
+    }
+
+    #[test]
+    fn a_code_does_not_depend_on_the_colours_of_the_terminal() {
+        let terminal = Screen {
+            has_colour: true,
+            ..Screen::default()
+        };
+        let plain = lines("a", "", Screen::default());
+        let white_on_black = |row| format!("# \x1b[38;5;231m\x1b[48;5;16m{row}\x1b[0m");
+        let coloured = lines("a", "# ", terminal);
+        assert_eq!(
+            Vec::from_iter(coloured.iter().map(Line::to_string)),
+            Vec::from_iter(plain.iter().map(white_on_black))
+        );
     }
 }

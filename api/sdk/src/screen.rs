@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal};
 
-use anstyle::{AnsiColor, Style};
+use anstyle::{Ansi256Color, AnsiColor, Style};
 use serde::{Deserialize, Serialize};
 
 use crate::text::clean;
@@ -41,6 +41,8 @@ pub enum Tone {
     Bad,
     /// Switched off, or less important: dim.
     Faint,
+    /// A picture for a camera: white on black, in every colour scheme.
+    Picture,
 }
 
 /// A line of output. It contains no control characters except the colours that a [`Screen`] has
@@ -88,7 +90,7 @@ impl Screen {
 }
 
 impl Tone {
-    /// Uses only the basic colours, which every colour scheme adapts to its background.
+    /// Text uses only the basic colours, which every colour scheme adapts to its background.
     fn style(self) -> Style {
         match self {
             Self::Plain => Style::new(),
@@ -97,6 +99,7 @@ impl Tone {
             Self::Warning => AnsiColor::Yellow.on_default(),
             Self::Bad => AnsiColor::Red.on_default(),
             Self::Faint => Style::new().dimmed(),
+            Self::Picture => Ansi256Color(231).on(Ansi256Color(16)),
         }
     }
 }

@@ -142,7 +142,7 @@ pub struct OutsideAccess {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// The answer and its reason, as one sentence. The words may change.
+    /// The answer and its reason, in whole sentences. The words may change.
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub summary: ::prost::alloc::string::String,
@@ -150,6 +150,9 @@ pub struct OutsideAccess {
     #[prost(string, tag = "5")]
     #[serde(serialize_with = "crate::json::text")]
     pub next_step: ::prost::alloc::string::String,
+    /// Whether the DHT answers and holds this node's addresses, so that machines can meet without an open port.
+    #[prost(bool, tag = "6")]
+    pub can_meet: bool,
 }
 /// A warning of a command, or a finding of Why. docs/reference/warnings.md lists them all.
 #[derive(serde::Serialize)]
@@ -258,10 +261,12 @@ impl ExitState {
 pub enum OutsideVerdict {
     /// Not known yet.
     Unspecified = 0,
-    /// It can.
+    /// It can dial a member.
     Reachable = 1,
     /// It cannot.
     Unreachable = 2,
+    /// It can dial no member, but can meet one through the DHT. A guest cannot.
+    DhtOnly = 3,
 }
 impl OutsideVerdict {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -273,6 +278,7 @@ impl OutsideVerdict {
             Self::Unspecified => "OUTSIDE_VERDICT_UNSPECIFIED",
             Self::Reachable => "OUTSIDE_VERDICT_REACHABLE",
             Self::Unreachable => "OUTSIDE_VERDICT_UNREACHABLE",
+            Self::DhtOnly => "OUTSIDE_VERDICT_DHT_ONLY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -281,6 +287,7 @@ impl OutsideVerdict {
             "OUTSIDE_VERDICT_UNSPECIFIED" => Some(Self::Unspecified),
             "OUTSIDE_VERDICT_REACHABLE" => Some(Self::Reachable),
             "OUTSIDE_VERDICT_UNREACHABLE" => Some(Self::Unreachable),
+            "OUTSIDE_VERDICT_DHT_ONLY" => Some(Self::DhtOnly),
             _ => None,
         }
     }
@@ -4866,6 +4873,28 @@ pub struct AddGuestRequest {
     /// `guests.for_users`, the guest must have a user, and address must be absent.
     #[prost(string, optional, tag = "6")]
     pub host: ::core::option::Option<::prost::alloc::string::String>,
+    /// Address at which the guest reaches its host, as HOST:PORT; absent: the host chooses.
+    #[prost(string, optional, tag = "7")]
+    pub endpoint: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Request for a new configuration of a guest of this node.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewGuestRequest {
+    /// Name of the guest.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// New X25519 public key of the guest, 32 bytes.
+    #[prost(bytes = "vec", tag = "2")]
+    #[serde(serialize_with = "crate::json::base64")]
+    pub public_key: ::prost::alloc::vec::Vec<u8>,
+    /// Whether the guest sends all its traffic through the tunnel; absent: as before.
+    #[prost(bool, optional, tag = "3")]
+    pub full_tunnel: ::core::option::Option<bool>,
+    /// Address at which the guest reaches this node, as HOST:PORT; absent: the node chooses.
+    #[prost(string, optional, tag = "4")]
+    pub endpoint: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The new guest, and everything for its WireGuard configuration except its secret key.
 #[derive(serde::Serialize)]
@@ -4894,12 +4923,18 @@ pub struct AddGuestReply {
     /// MTU of the tunnel in bytes.
     #[prost(uint32, tag = "7")]
     pub mtu: u32,
-    /// One sentence with the solution if the guest may not reach this node from other networks; otherwise absent.
+    /// The reason and the solution if the guest cannot reach this node from everywhere; otherwise absent.
     #[prost(string, optional, tag = "8")]
     pub warning: ::core::option::Option<::prost::alloc::string::String>,
     /// The warning as data.
     #[prost(message, repeated, tag = "9")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+    /// Address for a second configuration, as ADDRESS:PORT, if the first endpoint may not work in the host's local network.
+    #[prost(string, optional, tag = "10")]
+    pub home_endpoint: ::core::option::Option<::prost::alloc::string::String>,
+    /// Address of a DNS server outside the tunnel, for the time in which the tunnel is down: the router of this node.
+    #[prost(string, optional, tag = "11")]
+    pub fallback_dns: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Request for all guests.
 #[derive(serde::Serialize)]
@@ -5054,6 +5089,26 @@ pub mod guests_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Guests", "Add"));
             self.inner.unary(req, path, codec).await
         }
+        /// Replaces the key of a guest of this node, for a new configuration. The guest keeps its name, its IPv4 address, its
+        /// user and its tags. Tags, or another user than this node's, require an admin.
+        pub async fn renew(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RenewGuestRequest>,
+        ) -> std::result::Result<tonic::Response<super::AddGuestReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Guests/Renew");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Guests", "Renew"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lists the guests of all nodes.
         pub async fn list(
             &mut self,
@@ -5119,6 +5174,12 @@ pub mod guests_server {
         async fn add(
             &self,
             request: tonic::Request<super::AddGuestRequest>,
+        ) -> std::result::Result<tonic::Response<super::AddGuestReply>, tonic::Status>;
+        /// Replaces the key of a guest of this node, for a new configuration. The guest keeps its name, its IPv4 address, its
+        /// user and its tags. Tags, or another user than this node's, require an admin.
+        async fn renew(
+            &self,
+            request: tonic::Request<super::RenewGuestRequest>,
         ) -> std::result::Result<tonic::Response<super::AddGuestReply>, tonic::Status>;
         /// Lists the guests of all nodes.
         async fn list(
@@ -5239,6 +5300,49 @@ pub mod guests_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AddSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Guests/Renew" => {
+                    #[allow(non_camel_case_types)]
+                    struct RenewSvc<T: Guests>(pub Arc<T>);
+                    impl<T: Guests> tonic::server::UnaryService<super::RenewGuestRequest>
+                    for RenewSvc<T> {
+                        type Response = super::AddGuestReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RenewGuestRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Guests>::renew(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RenewSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -17729,6 +17833,7 @@ impl crate::Named for OutsideVerdict {
             Self::Unspecified => "unknown",
             Self::Reachable => "reachable",
             Self::Unreachable => "unreachable",
+            Self::DhtOnly => "dht-only",
         }
     }
 }

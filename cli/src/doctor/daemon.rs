@@ -80,6 +80,7 @@ pub(super) fn judge_outside(access: Option<&api::OutsideAccess>, program: &str) 
         OutsideVerdict::Unreachable => {
             Outcome::warning(&access.summary, adapted(&access.next_step))
         }
+        OutsideVerdict::DhtOnly => Outcome::ok(adapted(&access.text())),
         OutsideVerdict::Unspecified => Outcome::skipped(adapted(&access.text())),
     }
 }

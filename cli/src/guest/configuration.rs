@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use data_encoding::BASE64;
+use ipnet::IpNet;
 use zeroize::Zeroizing;
 
 /// Interval between keepalive packets of an idle guest, in seconds, so that its NAT keeps the
@@ -17,12 +18,14 @@ pub(crate) struct Configuration<'a> {
 }
 
 impl Configuration<'_> {
-    /// Whether the configuration is complete, so that the user need not add anything.
+    /// Whether the configuration works as it is, and so deserves a QR code.
     pub(crate) fn is_complete(&self) -> bool {
-        self.secret.is_some() && !self.reply.endpoints.is_empty()
+        let mut warnings = self.reply.warning_details.iter();
+        let is_blocked = warnings.any(|warning| warning.code == "guest-blocked");
+        self.secret.is_some() && !self.reply.endpoints.is_empty() && !is_blocked
     }
 
-    /// Notes for the user, as comments.
+    /// Notes for the user, the most important one last.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let name = self
             .reply
@@ -31,36 +34,74 @@ impl Configuration<'_> {
             .map_or("", |guest| guest.name.as_str());
 
         let mut remarks = vec![];
-        if self.secret.is_some() {
+        let mut others = self.reply.endpoints.get(1..).unwrap_or_default().to_vec();
+        others.retain(|other| Some(other) != self.reply.home_endpoint.as_ref());
+        if !others.is_empty() {
             remarks.push(format!(
-                "# This is the only copy of {name}'s private key. It is not shown again."
-            ));
-        }
-        remarks.extend(
-            self.reply
-                .warning
-                .iter()
-                .map(|warning| format!("# ! {warning}")),
-        );
-
-        if let [_, others @ ..] = &self.reply.endpoints[..]
-            && !others.is_empty()
-        {
-            remarks.push(format!(
-                "# Other addresses that may work as Endpoint: {}",
+                "Other addresses that may work as Endpoint: {}",
                 others.join(" ")
             ));
         }
+        if self.secret.is_some() {
+            remarks.push(format!(
+                "This is the only copy of {name}'s private key. It is not shown again."
+            ));
+        }
+        remarks.extend(self.dns_remark());
+        let warning = self.reply.warning.iter();
+        remarks.extend(warning.map(|warning| format!("! {warning}")));
         remarks
     }
 
-    /// The text of the configuration. Our own daemon provides or parses all values, so no other
-    /// node can inject lines.
+    /// The apps send every query to the servers of the configuration, not only those for its domain.
+    pub(crate) fn dns_remark(&self) -> Option<String> {
+        let host = &self.reply.guest.as_ref()?.host;
+        let otherwise = match self.fallback_dns() {
+            Some(server) => format!("If {host} does not answer, it asks {server}. If neither does"),
+            None => format!("If {host} does not answer"),
+        };
+        (!self.reply.dns.is_empty()).then(|| {
+            format!(
+                "While the tunnel is on, the device asks {host} for all names. {otherwise}, the \
+                 internet seems to be gone: switch the tunnel off."
+            )
+        })
+    }
+
+    /// A server behind the tunnel would fail with it.
+    fn fallback_dns(&self) -> Option<&str> {
+        let server = self.reply.fallback_dns.as_deref()?;
+        let address: IpAddr = server.parse().ok()?;
+        let contains =
+            |prefix: &String| prefix.parse().is_ok_and(|it: IpNet| it.contains(&address));
+        (!self.reply.allowed_ips.iter().any(contains)).then_some(server)
+    }
+
+    /// Explains [`Self::home_text`].
+    pub(crate) fn home_remark(&self) -> Option<String> {
+        let endpoint = self.reply.home_endpoint.as_ref()?;
+        Some(format!(
+            "The first endpoint may not work at home, because that needs a router with NAT \
+             loopback. For home, add a second tunnel, with the Endpoint {endpoint}."
+        ))
+    }
+
+    /// The text of the configuration.
     pub(crate) fn text(&self) -> Zeroizing<String> {
+        self.text_with(self.reply.endpoints.first())
+    }
+
+    /// The text of a second configuration, for the host's local network, if the guest needs one.
+    pub(crate) fn home_text(&self) -> Option<Zeroizing<String>> {
+        let endpoint = self.reply.home_endpoint.as_ref()?;
+        Some(self.text_with(Some(endpoint)))
+    }
+
+    /// Our own daemon provides or parses all values, so no other node can inject lines.
+    fn text_with(&self, endpoint: Option<&String>) -> Zeroizing<String> {
         let api::AddGuestReply {
             guest,
             host_public_key,
-            endpoints,
             allowed_ips,
             dns,
             domain,
@@ -88,18 +129,19 @@ impl Configuration<'_> {
             None => line("[Interface]\n# PrivateKey", "the private key of this guest"),
         }
         line("Address", &addresses.collect::<Vec<_>>().join(", "));
-        if !dns.is_empty() {
-            let all: Vec<&str> = dns
-                .iter()
-                .map(String::as_str)
-                .chain([domain.as_str()])
-                .collect();
+        if let Some(first) = dns.first() {
+            let mut all: Vec<&str> = match self.fallback_dns() {
+                // Each further address of the host would delay the fallback by a timeout.
+                Some(fallback) => vec![first, fallback],
+                None => dns.iter().map(String::as_str).collect(),
+            };
+            all.push(domain);
             line("DNS", &all.join(", "));
         }
         line("MTU", &mtu.to_string());
 
         line("\n[Peer]\nPublicKey", &BASE64.encode(host_public_key));
-        match endpoints.first() {
+        match endpoint {
             Some(endpoint) => line("Endpoint", endpoint),
             None => line(
                 "# Endpoint",
@@ -139,7 +181,7 @@ mod tests {
             domain: "home.internal".to_owned(),
             mtu: 1280,
             warning: Some("No peer has reached this machine.".to_owned()),
-            warning_details: vec![],
+            ..<_>::default()
         }
     }
 
@@ -165,13 +207,25 @@ mod tests {
             PersistentKeepalive = 25\n";
         assert_eq!(*configuration.text(), expected);
         let remarks = configuration.remarks();
-        assert!(
-            remarks.iter().all(|remark| remark.starts_with("# ")),
-            "{remarks:?}"
-        );
-        assert!(
-            remarks[1].contains("No peer has reached") && remarks[2].ends_with("10.0.0.2:41820")
-        );
+        assert!(remarks[0].ends_with("10.0.0.2:41820"), "{remarks:?}");
+        assert!(remarks[2].contains("switch the tunnel off"), "{remarks:?}");
+        assert!(remarks[3].contains("No peer has reached"), "{remarks:?}");
+    }
+
+    #[test]
+    fn only_a_server_outside_the_tunnel_is_a_fallback() {
+        for (server, line) in [
+            ("192.168.1.1", "DNS = 10.7.0.1, 192.168.1.1, home.internal"),
+            ("10.7.0.9", "DNS = 10.7.0.1, home.internal"),
+        ] {
+            let reply = &api::AddGuestReply {
+                fallback_dns: Some(server.to_owned()),
+                ..reply()
+            };
+            let secret = None;
+            let text = Configuration { reply, secret }.text();
+            assert!(text.lines().any(|it| it == line), "{}", *text);
+        }
     }
 
     #[test]

@@ -46,8 +46,7 @@ fn added(public_key: Vec<u8>) -> api::AddGuestReply {
         dns: vec!["10.7.0.1".to_owned()],
         domain: "home.internal".to_owned(),
         mtu: 1280,
-        warning: None,
-        warning_details: vec![],
+        ..<_>::default()
     }
 }
 
@@ -76,13 +75,11 @@ fn a_guest_can_route_all_traffic_through_its_host() {
 
 #[test]
 fn the_endpoint_can_be_a_dns_name() {
-    let (daemon, _asked) = daemon();
+    let (daemon, asked) = daemon();
     let done = daemon.run(&["guest", "add", "phone", "--endpoint", "Home.Example:41820"]);
-    assert!(
-        done.out.contains("\nEndpoint = home.example:41820\n"),
-        "{}",
-        done.out
-    );
+    assert_eq!(done.code, 0);
+    let endpoint = asked.recv().unwrap().endpoint;
+    assert_eq!(endpoint.as_deref(), Some("home.example:41820"));
     let refused = daemon.run(&["guest", "add", "phone", "--endpoint", "home.example"]);
     assert!(
         refused.err.contains("a host with a port"),
@@ -168,6 +165,31 @@ fn no_private_key_is_printed_for_a_given_public_key() {
             "{}",
             done.err
         );
+    }
+}
+
+#[test]
+fn only_a_code_that_can_work_is_printed() {
+    let blocked = api::Notice {
+        code: "guest-blocked".to_owned(),
+        ..<_>::default()
+    };
+    let home = Some("192.168.1.5:41820".to_owned());
+    for (home_endpoint, warning_details, codes) in [
+        (None, vec![], 1),
+        (home.clone(), vec![], 2),
+        (home, vec![blocked], 0),
+    ] {
+        let reply = api::AddGuestReply {
+            home_endpoint,
+            warning_details,
+            ..added(vec![])
+        };
+        let daemon = FakeDaemon::new().on(move |_: api::RenewGuestRequest| Ok(reply.clone()));
+        let out = daemon.run(&["guest", "renew", "phone"]).out;
+        let parts = out.split("\n\n");
+        assert_eq!(parts.filter(|it| it.contains('█')).count(), codes, "{out}");
+        assert_eq!(out.matches("\nEndpoint = ").count(), 1, "{out}");
     }
 }
 

@@ -211,13 +211,20 @@ async fn add_guest(client: &Client, name: String, full_tunnel: bool) -> Result<V
         reply: &reply,
         secret: Some(&secret),
     };
-    let text = configuration.text();
+    let (text, home) = (configuration.text(), configuration.home_text());
+    let code = |text: Option<&String>| match text {
+        Some(text) if configuration.is_complete() => qr::modules(text),
+        Some(_) | None => vec![],
+    };
     Ok(json!({
         "guest": reply.guest,
         "warning": reply.warning,
         "warning_details": reply.warning_details,
         "endpoints": reply.endpoints,
         "configuration": *text,
-        "qr": if configuration.is_complete() { qr::modules(&text) } else { vec![] },
+        "qr": code(Some(&text)),
+        "home_qr": code(home.as_deref()),
+        "home_remark": configuration.home_remark(),
+        "dns_remark": configuration.dns_remark(),
     }))
 }

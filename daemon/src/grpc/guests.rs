@@ -1,24 +1,23 @@
 //! Guests: carries out the user's commands and reports the state of the tunnels.
 
+mod endpoints;
 mod for_users;
+mod renewal;
 
-use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use hopmesh::engine::{Driver, Report};
+use hopmesh::engine::Driver;
 use overlay::fastpath::GUEST_MTU;
-use overlay::{GuestRequest, HostedGuest, PortMappingView, RouteState, RouteView, ZoneGuest};
+use overlay::{GuestRequest, HostedGuest, RouteState, RouteView, ZoneGuest};
 use platform::clock;
 use platform::host::everything;
-use problem::Warning;
 use tonic::{Request, Response, Status};
-use wire::Name;
-use wire::address::is_private;
+use wire::{GuestKey, HostPort, Name};
 
 pub(crate) use self::for_users::host_for_users;
 use super::Reply;
-use super::convert::{invalid, notices, parse_address, parse_node, status, texts};
+use super::convert::{invalid, parse_address, parse_node, status, texts};
 use super::users::parse_user;
 use crate::control_thread::{ControlThread, ReplySender};
 
@@ -68,6 +67,7 @@ impl api::guests_server::Guests for ControlThread {
         let guest = parse_guest(&request)?;
         let user = parse_user(request.user.as_deref())?;
         let host = request.host.map(parse_node).transpose()?;
+        let endpoint = parse_endpoint(request.endpoint)?;
 
         let plan = self.run(move |driver| {
             let users = driver.node.users();
@@ -83,13 +83,19 @@ impl api::guests_server::Guests for ControlThread {
         if let Some(user) = plan.user {
             self.claim_guest(user, plan.guest).await?;
         }
+        let (key, full_tunnel) = (guest.key, request.full_tunnel);
         let added = if plan.is_local {
-            self.add_here(guest, request.full_tunnel).await
+            let added = self.add_here(guest, full_tunnel).await?;
+            self.set_endpoints(added, key, endpoint, full_tunnel).await
         } else {
-            self.add_elsewhere(plan.guest, guest.name, request.full_tunnel)
+            self.add_elsewhere(plan.guest, guest.name, endpoint, full_tunnel)
                 .await
         };
         added.map(Response::new)
+    }
+
+    async fn renew(&self, call: Request<api::RenewGuestRequest>) -> Reply<api::AddGuestReply> {
+        self.renew_guest(call.into_inner()).await.map(Response::new)
     }
 
     async fn list(&self, _: Request<api::ListGuestsRequest>) -> Reply<api::ListGuestsReply> {
@@ -141,7 +147,15 @@ impl ControlThread {
 }
 
 fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Status> {
-    let key = <[u8; 32]>::try_from(request.public_key.as_slice());
+    Ok(GuestRequest {
+        key: parse_key(&request.public_key)?,
+        name: request.name.parse().map_err(invalid)?,
+        address: request.address.as_deref().map(parse_address).transpose()?,
+    })
+}
+
+fn parse_key(bytes: &[u8]) -> Result<GuestKey, Status> {
+    let key = <[u8; 32]>::try_from(bytes);
     let key = key.map_err(|_| {
         invalid("a WireGuard public key has 32 bytes: use the output of `wg pubkey`")
     })?;
@@ -150,11 +164,11 @@ fn parse_guest(request: &api::AddGuestRequest) -> Result<GuestRequest, Status> {
             "this is not a valid WireGuard public key: use the output of `wg pubkey`",
         ));
     }
-    Ok(GuestRequest {
-        name: request.name.parse().map_err(invalid)?,
-        key: wire::GuestKey(key),
-        address: request.address.as_deref().map(parse_address).transpose()?,
-    })
+    Ok(GuestKey(key))
+}
+
+fn parse_endpoint(text: Option<String>) -> Result<Option<HostPort>, Status> {
+    text.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
 impl NewGuests {
@@ -187,18 +201,23 @@ impl NewGuests {
 }
 
 fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<(), Status> {
-    if full_tunnel && !driver.report().routes_to_internet {
-        return Err(Status::failed_precondition(
-            "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to \
-             make it an exit, or `hopmesh exit use MACHINE` to use one; then add the guest again",
-        ));
-    }
+    check_tunnel(driver, full_tunnel)?;
     driver
         .node
         .naming_mut()
         .add_guest(request, clock::now())
         .map_err(status)?;
     driver.save().map_err(status)
+}
+
+fn check_tunnel(driver: &Driver, full_tunnel: bool) -> Result<(), Status> {
+    if full_tunnel && !driver.report().routes_to_internet {
+        return Err(Status::failed_precondition(
+            "this machine cannot route a guest's internet traffic: run `hopmesh exit offer` to \
+             make it an exit, or `hopmesh exit use MACHINE` to use one; then try again",
+        ));
+    }
+    Ok(())
 }
 
 /// The guests of all nodes, with the tunnel state of our own.
@@ -233,7 +252,7 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
     guests.into_iter().map(view).collect()
 }
 
-/// Everything that a guest's configuration needs.
+/// Everything that a guest's configuration needs, except for its endpoints.
 fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGuestReply {
     let report = driver.report();
     let addresses = guest
@@ -241,8 +260,6 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
         .map(IpAddr::V4)
         .into_iter()
         .chain([IpAddr::V6(guest.v6)]);
-    let (endpoints, warning) = endpoints(driver, &report);
-
     let network = guest_network(driver);
 
     api::AddGuestReply {
@@ -255,13 +272,11 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
             ..api::Guest::default()
         }),
         host_public_key: report.guest_key.0.to_vec(),
-        endpoints,
         allowed_ips: network.allowed_ips(full_tunnel),
         domain: network.domain,
         dns: network.dns,
         mtu: GUEST_MTU.into(),
-        warning: warning.as_ref().map(ToString::to_string),
-        warning_details: notices(&warning),
+        ..<_>::default()
     }
 }
 
@@ -299,51 +314,6 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     }
 }
 
-/// The names and addresses at which this machine can be dialled, best first, and a warning if they
-/// may not work.
-fn endpoints(driver: &Driver, report: &Report) -> (Vec<String>, Option<Warning>) {
-    let netcheck = driver.node.status().netcheck(clock::now());
-    let mapped = match report.reachability.port_mapping {
-        PortMappingView::Mapped { external, .. } => Some(external),
-        PortMappingView::Unknown
-        | PortMappingView::Off
-        | PortMappingView::Asking
-        | PortMappingView::Failed { .. } => None,
-    };
-
-    let advertised = &report.advertised;
-    let candidates = netcheck
-        .candidates
-        .iter()
-        .map(wire::Candidate::socket_address);
-    let mut endpoints: Vec<SocketAddr> = advertised
-        .iter()
-        .copied()
-        .chain(mapped)
-        .chain(candidates)
-        .collect();
-
-    // Configured and mapped addresses come first, then public before private ones, then IPv4 before
-    // IPv6.
-    let rank = |address: &SocketAddr| {
-        let is_certain = advertised.contains(address) || Some(*address) == mapped;
-        (!is_certain, is_private(address.ip()), address.is_ipv6())
-    };
-    endpoints.sort_by_key(rank);
-    let mut seen = BTreeSet::new();
-    endpoints.retain(|address| seen.insert(*address));
-
-    let port = report.port;
-    let names = texts(driver.settings().addresses.advertised_names());
-    let is_certain =
-        !names.is_empty() || !advertised.is_empty() || mapped.is_some() || netcheck.is_anchor;
-    // A public address without a NAT needs no port forwarding.
-    let is_open =
-        !netcheck.profile.translates && endpoints.first().is_some_and(|a| !is_private(a.ip()));
-    let warning = (!is_certain && !is_open).then_some(Warning::GuestEndpointUnconfirmed { port });
-    ([names, texts(&endpoints)].concat(), warning)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -357,10 +327,11 @@ mod tests {
             full_tunnel: false,
             host: None,
             user: None,
+            endpoint: None,
         };
         let expected = GuestRequest {
             name: "phone".parse().unwrap(),
-            key: wire::GuestKey([5; 32]),
+            key: GuestKey([5; 32]),
             address: Some(IpAddr::from([10, 7, 0, 9])),
         };
         assert_eq!(parse_guest(&good).unwrap(), expected);

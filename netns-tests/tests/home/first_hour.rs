@@ -14,7 +14,7 @@ const WITHOUT_HELP: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = fa
 const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Waits for a verdict, and checks that the other commands agree.
-fn await_verdict(machine: &Machine, code: &str) -> Value {
+pub(super) fn await_verdict(machine: &Machine, code: &str) -> Value {
     let verdict = wait_until(code, 2 * PATIENCE, || {
         let verdict = machine.status()["outside"].take();
         (verdict["code"] == code).then_some(verdict)
@@ -58,8 +58,8 @@ fn following_the_verdict_makes_a_server_behind_a_nat_reachable() {
     await_verdict(&nas, "untested");
 
     laptop.join(&nas.invite(&[]));
-    await_verdict(&nas, "connected");
-    await_verdict(&laptop, "connected");
+    assert_eq!(await_verdict(&nas, "dialled")["verdict"], "reachable");
+    await_verdict(&laptop, "maybe-punched");
 
     // To the server, a laptop without a network looks like one that sleeps.
     cafe.unplug();

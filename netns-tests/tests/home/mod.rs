@@ -5,6 +5,7 @@ mod docker;
 mod first_hour;
 mod kubernetes;
 mod names;
+mod outside;
 mod shares;
 
 use std::time::Duration;

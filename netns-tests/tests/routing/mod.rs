@@ -8,4 +8,5 @@ mod exits;
 mod fence;
 mod guests;
 mod leaks;
+mod phones;
 mod routes;

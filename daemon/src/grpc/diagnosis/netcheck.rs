@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hopmesh::engine::Reachability;
 use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
-use problem::{OutsideAccess, Problem};
+use problem::{Outside, Problem};
 use wire::{Dependence, HostPort, NatProfile, NodeId, Ports};
 
 use super::status::path;
@@ -17,7 +17,7 @@ pub(super) fn netcheck(
     view: &Netcheck,
     reachability: &Reachability,
     bootstrap: &[HostPort],
-    outside: &OutsideAccess,
+    outside: &Outside,
 ) -> api::NetcheckReply {
     let problems = problems(view, reachability);
     api::NetcheckReply {
@@ -233,7 +233,7 @@ fn port_mapping(view: &PortMappingView) -> api::PortMapping {
         PortMappingView::Mapped { protocol, external } => {
             (Mapped, format!("{external} via {protocol}"))
         }
-        PortMappingView::Failed { why } => (Failed, format!("none: {why}")),
+        PortMappingView::Failed { why, .. } => (Failed, format!("none: {why}")),
     };
     let mut mapping = api::PortMapping {
         state: state.into(),

@@ -10,7 +10,8 @@ use tonic::Status;
 use wire::user::{Consent, GuestId, Hosting, UserRefusal, UserRequest};
 use wire::{HostPort, Name};
 
-use super::{ADDRESS_TIMEOUT, endpoints, guest_network};
+use super::endpoints::set_offered;
+use super::{ADDRESS_TIMEOUT, guest_network};
 use crate::control_thread::ControlThread;
 use crate::grpc::convert::{status, texts};
 use crate::grpc::users::unexpected_answer;
@@ -53,6 +54,7 @@ impl ControlThread {
         &self,
         id: GuestId,
         name: Name,
+        endpoint: Option<HostPort>,
         is_full_tunnel: bool,
     ) -> Result<api::AddGuestReply, Status> {
         let request = UserRequest::HostGuest {
@@ -68,8 +70,9 @@ impl ControlThread {
         while clock::now() < until {
             let guest = self.run(move |driver| Ok(driver.node.users().guest(id)));
             if let Some(guest) = guest.await?.filter(|guest| guest.v4.is_some()) {
-                let reply =
-                    self.run(move |driver| Ok(added(driver, guest, &hosting, is_full_tunnel)));
+                let reply = self.run(move |driver| {
+                    Ok(added(driver, guest, &hosting, endpoint, is_full_tunnel))
+                });
                 return reply.await;
             }
             tokio::time::sleep(RECORD_INTERVAL).await;
@@ -87,6 +90,7 @@ fn added(
     driver: &Driver,
     guest: ZoneGuest,
     hosting: &Hosting,
+    endpoint: Option<HostPort>,
     is_full_tunnel: bool,
 ) -> api::AddGuestReply {
     let endpoints = hosting.endpoints.iter();
@@ -99,7 +103,7 @@ fn added(
         .flatten();
     let domain = driver.settings().dns.zone(zone.network.as_str());
 
-    api::AddGuestReply {
+    let mut reply = api::AddGuestReply {
         guest: Some(api::Guest {
             name: guest.name.to_string(),
             host: guest.host_name.to_string(),
@@ -108,13 +112,14 @@ fn added(
             ..api::Guest::default()
         }),
         host_public_key: hosting.key.0.to_vec(),
-        endpoints: texts(endpoints),
         allowed_ips: guest_network(driver).allowed_ips(is_full_tunnel),
         dns: texts(server.map(|host| host.v4)),
         domain: server.map_or_else(String::new, |_| domain),
         mtu: GUEST_MTU.into(),
         ..<_>::default()
-    }
+    };
+    set_offered(&mut reply, endpoints.collect(), endpoint);
+    reply
 }
 
 /// Answers the users that have asked this machine to host their guests. Returns whether there were
@@ -122,8 +127,14 @@ fn added(
 pub(crate) fn host_for_users(driver: &mut Driver) -> bool {
     let mut has_requests = false;
     while let Some(request) = driver.node.users_mut().poll_hosting() {
-        let offer = offer(driver, request.is_full_tunnel);
+        let (key, is_full_tunnel) = (request.guest.key, request.is_full_tunnel);
+        let offer = offer(driver, is_full_tunnel);
+        let first = offer.as_ref().ok().and_then(|it| it.endpoints.first());
+        let first = first.cloned();
         driver.node.users_mut().host(request, offer, clock::now());
+        if let Some(first) = first {
+            driver.remember_guest_code(key, &[&first], is_full_tunnel);
+        }
         has_requests = true;
     }
     has_requests
@@ -139,9 +150,10 @@ fn offer(driver: &Driver, is_full_tunnel: bool) -> Result<Hosting, UserRefusal> 
     }
 
     let ipv4 = driver.node.claims().ipv4.addr().to_string();
+    let own = driver.guest_endpoints();
     Ok(Hosting {
         key: wire::GuestKey(report.guest_key.0),
-        endpoints: endpoints(driver, &report).0,
+        endpoints: [own.outside, texts(own.lan)].concat(),
         answers_dns: guest_network(driver).dns.contains(&ipv4),
     })
 }

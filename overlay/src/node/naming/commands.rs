@@ -175,6 +175,23 @@ impl NamingCommands<'_> {
         self.node
             .with_naming(|naming, context| naming.remove_guest(name, context), now)
     }
+
+    /// Replaces the key of one of our guests. It keeps its name and its IPv4 address. Its IPv6
+    /// address, its user and its tags belong to the former key.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn rekey_guest(
+        &mut self,
+        name: &Name,
+        key: wire::GuestKey,
+        now: Instant,
+    ) -> Result<(), CommandError> {
+        self.node.with_naming(
+            |naming, context| naming.rekey_guest(name, key, context),
+            now,
+        )
+    }
 }
 
 /// Guests.

@@ -52,12 +52,7 @@ impl Naming {
         context: Context<'_>,
     ) -> Result<u32, CommandError> {
         let GuestRequest { name, key, address } = request;
-        if context.is_revoked {
-            return Err(CommandError::Revoked);
-        }
-        if self.is_removed(context.own().ipv6(), key) {
-            return Err(CommandError::GuestKeyRemoved);
-        }
+        self.must_accept_key(key, context)?;
 
         let position =
             (0..GUESTS_MAX as u32).find(|position| !self.hosting.own.contains_key(position));
@@ -75,9 +70,6 @@ impl Naming {
             self.must_be_free_for_guest(&name, context)?;
         }
 
-        if let Some(guest) = self.hosting.own.values().find(|guest| guest.key == key) {
-            return Err(CommandError::GuestKeyTaken(guest.name.clone()));
-        }
         let requested = address
             .map(|address| self.requested_guest_address(address, context))
             .transpose()?;
@@ -110,6 +102,37 @@ impl Naming {
             Err(CommandError::NameTaken(name.clone()))
         } else {
             Ok(())
+        }
+    }
+
+    /// Gives one of our guests another key, unless it is transient.
+    pub(crate) fn rekey_guest(
+        &mut self,
+        name: &Name,
+        key: GuestKey,
+        context: Context<'_>,
+    ) -> Result<(), CommandError> {
+        self.must_accept_key(key, context)?;
+        let Hosting { own, transient, .. } = &mut self.hosting;
+        let stored = own
+            .iter_mut()
+            .find(|(position, guest)| guest.name == *name && !transient.contains(*position));
+        let (_, guest) = stored.ok_or_else(|| CommandError::NoSuchGuest(name.clone(), None))?;
+        guest.key = key;
+        self.guests_changed(true, context);
+        Ok(())
+    }
+
+    fn must_accept_key(&self, key: GuestKey, context: Context<'_>) -> Result<(), CommandError> {
+        if context.is_revoked {
+            return Err(CommandError::Revoked);
+        }
+        if self.is_removed(context.own().ipv6(), key) {
+            return Err(CommandError::GuestKeyRemoved);
+        }
+        match self.hosting.own.values().find(|guest| guest.key == key) {
+            Some(guest) => Err(CommandError::GuestKeyTaken(guest.name.clone())),
+            None => Ok(()),
         }
     }
 

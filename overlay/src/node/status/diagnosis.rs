@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::address::is_internet;
-use wire::{Candidate, Name, NatProfile, NodeId, Revision};
+use wire::{Candidate, Dependence, Name, NatProfile, NodeId, Revision};
 
 /// How packets travel to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -92,6 +92,8 @@ pub struct Netcheck {
     /// The connected peers that are no neighbours, each with the remote of its first hop. Anchors
     /// come first.
     pub distant_peers: Vec<(Name, Remote)>,
+    /// One of these peers that has no NAT, and that a dial-back has reached.
+    pub open_peer: Option<Name>,
     /// Whether any peer is connected.
     pub has_peer: bool,
     /// Whether the path to any peer leads through a relay.
@@ -103,6 +105,8 @@ pub struct Netcheck {
     /// Whether the others depend on dialling us: we are an admin, none of them has a DNS name, and
     /// no connected one has a public address.
     pub is_entrance: bool,
+    /// Whether the machine has lost an address since a peer last answered.
+    pub has_moved: bool,
 }
 
 /// Our address as seen by another node or server.
@@ -157,6 +161,8 @@ pub enum PortMappingView {
     Failed {
         /// The reason, as text.
         why: String,
+        /// Whether the router has answered that it has no public address.
+        lacks_address: bool,
     },
 }
 
@@ -310,11 +316,13 @@ impl StatusQueries<'_> {
             web_members: self.web_members(),
             public_ipv4: reachability.public_ipv4(),
             distant_peers: self.distant_peers(),
+            open_peer: self.open_peer(),
             has_peer: !remotes.is_empty(),
             has_relayed_peer: remotes.iter().any(|it| matches!(it, Remote::Circuit(_))),
             silent_peers: self.silent_peers(now),
             waits_for_others: self.waits_for_others(),
             is_entrance: self.is_entrance(),
+            has_moved: reachability.has_moved(),
         }
     }
 
@@ -339,6 +347,21 @@ impl StatusQueries<'_> {
         distant.sort_by_key(|(node, _)| !topology.is_anchor(node));
         let named = |(node, remote)| (self.node.name_of(&node), remote);
         distant.into_iter().map(named).collect()
+    }
+
+    fn open_peer(self) -> Option<Name> {
+        let topology = self.node.peering.link_states.topology();
+        let peers = &self.node.transport.peers;
+        let is_open = |peer: &&Peer| {
+            let address = peers.direct_remote(&peer.node).and_then(|it| it.address());
+            let profile = topology.state(&peer.node).map(|state| state.profile);
+            address.is_some_and(|address| is_internet(address.ip()))
+                && profile.is_some_and(|it| {
+                    !it.translates && it.filtering == Dependence::AddressDependent
+                })
+        };
+        let peer = peers.connected().find(is_open)?;
+        Some(self.node.name_of(&peer.node))
     }
 
     fn is_entrance(self) -> bool {

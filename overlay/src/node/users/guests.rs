@@ -35,7 +35,8 @@ pub struct GuestPlan {
 pub struct HostingRequest {
     /// Whether the guest sends its internet traffic through this machine.
     pub is_full_tunnel: bool,
-    guest: GuestRequest,
+    /// The guest.
+    pub guest: GuestRequest,
     from: NodeId,
     nonce: u64,
 }

@@ -34,7 +34,7 @@ export function Phone() {
     <//>`;
 }
 
-function Instructions({ guest, configuration, qr, warning, endpoints, onDone }) {
+function Instructions({ guest, configuration, qr, home_qr, home_remark, dns_remark, warning, endpoints, onDone }) {
   const { status } = useNetwork();
   const machine = useMachine(guest.addresses.at(-1));
   // Once the phone has its key, leaving this page forgets it.
@@ -50,9 +50,10 @@ function Instructions({ guest, configuration, qr, warning, endpoints, onDone }) 
         <div class="stack">
           <ol class="steps">
             <li>Install the WireGuard app.</li>
-            <li>${hasCode ? "Tap +, and scan this code." : "Add the Endpoint to the configuration below, and import it."}</li>
+            <li>${hasCode ? "Tap +, and scan this code." : "Check the Endpoint in the configuration below, and import it."}</li>
             <li>Switch the tunnel on.</li>
           </ol>
+          ${dns_remark && html`<p>${dns_remark}</p>`}
           <div role="status">
             ${
               machine?.is_online
@@ -62,6 +63,14 @@ function Instructions({ guest, configuration, qr, warning, endpoints, onDone }) 
           </div>
         </div>
       </div>
+      ${
+        home_qr.length > 0 &&
+        html`
+        <details>
+          <summary>A second code, for home</summary>
+          <div class="phone"><${QrCode} rows=${home_qr} /><p>${home_remark}</p></div>
+        </details>`
+      }
       <details open=${!hasCode}>
         <summary>Configuration as text</summary>
         <div class="stack">

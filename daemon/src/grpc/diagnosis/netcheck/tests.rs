@@ -73,7 +73,11 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
         }),
         streams: [(7, address("203.0.113.5:443").into())].into(),
     };
-    let reply = netcheck(&view(), &reachability, &[], &OutsideAccess::Dialled);
+    let outside = Outside {
+        access: problem::OutsideAccess::Dialled,
+        can_meet: false,
+    };
+    let reply = netcheck(&view(), &reachability, &[], &outside);
     let nat = reply.nat.clone().unwrap();
     assert_eq!(
         (nat.ports(), nat.port_first, nat.port_last),
@@ -139,7 +143,7 @@ fn problems_are_reported_with_solutions() {
     let said = |view: &Netcheck, reachability: &Reachability| texts(problems(view, reachability));
     let none = Reachability::default();
     let hard = said(&view(), &none);
-    assert!(hard.len() == 1 && hard[0].contains("UPnP"), "{hard:?}");
+    assert!(hard.len() == 1 && hard[0].contains("open port"), "{hard:?}");
     for harmless in [
         Netcheck {
             has_relayed_peer: false,
@@ -192,6 +196,7 @@ fn problems_are_reported_with_solutions() {
 fn each_port_mapping_state_has_a_summary() {
     use api::PortMappingState::{Failed, Off, Requesting, Unspecified};
     let failed = PortMappingView::Failed {
+        lacks_address: false,
         why: "no router answers".to_owned(),
     };
     for (view, state, words) in [

@@ -1,0 +1,106 @@
+//! Gives a guest a new configuration. Nobody keeps its private key, so it gets a new one. To the
+//! ledger and the policy, that is a new device, which must get the user or the tags of the old one.
+
+use hopmesh::engine::Driver;
+use overlay::{CommandError, WhoIs};
+use platform::clock;
+use tonic::Status;
+use wire::user::GuestId;
+use wire::{GuestKey, Name};
+
+use super::{added, check_tunnel, parse_endpoint, parse_key};
+use crate::control_thread::ControlThread;
+use crate::grpc::convert::{parse_node, status};
+
+/// What a guest keeps.
+struct Former {
+    name: Name,
+    user: Option<Name>,
+    tags: Vec<Name>,
+    is_full_tunnel: bool,
+    /// The guest with its new key.
+    successor: GuestId,
+}
+
+impl ControlThread {
+    pub(super) async fn renew_guest(
+        &self,
+        request: api::RenewGuestRequest,
+    ) -> Result<api::AddGuestReply, Status> {
+        let selector = parse_node(request.name)?;
+        let key = parse_key(&request.public_key)?;
+        let endpoint = parse_endpoint(request.endpoint)?;
+
+        let former = self.run(move |driver| plan(driver, &selector, key, request.full_tunnel));
+        let Former {
+            name,
+            user,
+            tags,
+            is_full_tunnel,
+            successor,
+        } = former.await?;
+        if let Some(user) = user {
+            self.claim_guest(user, successor).await?;
+        }
+
+        let reply = self.run(move |driver| {
+            let now = clock::now();
+            let rekeyed = driver.node.naming_mut().rekey_guest(&name, key, now);
+            rekeyed.map_err(status)?;
+            driver.save().map_err(status)?;
+
+            let hosted = driver.node.naming().hosted_guests();
+            let guest = hosted.values().find(|guest| guest.key == key);
+            let guest = guest.ok_or_else(|| status(CommandError::NoSuchGuest(name, None)))?;
+            if !tags.is_empty() {
+                let tagged = driver
+                    .node
+                    .access_mut()
+                    .tag(&guest.v6.to_string(), tags, now);
+                tagged.map_err(status)?;
+                driver.save().map_err(status)?;
+            }
+            Ok(added(driver, guest, is_full_tunnel))
+        });
+        self.set_endpoints(reply.await?, key, endpoint, is_full_tunnel)
+            .await
+    }
+}
+
+/// Checks that this machine may renew the guest, before anything changes.
+fn plan(
+    driver: &Driver,
+    selector: &str,
+    key: GuestKey,
+    full_tunnel: Option<bool>,
+) -> Result<Former, Status> {
+    let node = &driver.node;
+    let guest = node.naming().select_guest(selector).map_err(status)?;
+    let name = guest.name;
+    if guest.host != node.claims().node {
+        return Err(status(CommandError::GuestElsewhere(name, guest.host_name)));
+    }
+    let Some(WhoIs::Guest(_, tags, owner)) = node.naming().who_is(guest.v6.into()) else {
+        return Err(Status::failed_precondition(format!(
+            "{name} is blocked: `hopmesh user list` shows whether its user is suspended"
+        )));
+    };
+    if !tags.is_empty() && !node.claims().roles.admin {
+        return Err(Status::failed_precondition(format!(
+            "only an admin can give the tags of {name} to a new key: run `hopmesh guest remove \
+             {name}` and `hopmesh guest add {name}`, and ask an admin to tag it"
+        )));
+    }
+
+    let is_full_tunnel = full_tunnel.unwrap_or_else(|| driver.is_full_tunnel(guest.key));
+    check_tunnel(driver, is_full_tunnel)?;
+    let user = owner.map(|owner| owner.user);
+    let plan = node.users().plan_guest(key, None, user.clone());
+    Ok(Former {
+        successor: plan.map_err(status)?.guest,
+        name,
+        user,
+        tags,
+        is_full_tunnel,
+    })
+}
