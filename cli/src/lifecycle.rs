@@ -43,13 +43,14 @@ pub(super) enum Command {
     /// Join a network with an invite, and start this machine's node
     #[command(after_help = "Example:\n  \
             hopmesh join\n  \
-            hopmesh join --invite-file /root/invite\n\n\
+            hopmesh join --invite-file /root/invite\n  \
+            hopmesh --network friend join\n\n\
             Without an argument, the invite comes from the file in HOPMESH_INVITE_FILE, the \
             systemd credential hopmesh.invite, the variable HOPMESH_INVITE, or standard input, \
             where the command prompts for it. As an argument, it would stay in your shell \
             history, and other users could briefly see it. On a member, the command only starts \
             the node, even with a used or expired invite. With --json, `changed` shows whether it \
-            has done anything.")]
+            has done anything. With --network, the network gets another name on this machine.")]
     Join(JoinArguments),
     /// Join a network through its identity provider, or renew your login
     #[command(after_help = "Example:\n  \

@@ -56,6 +56,8 @@ struct Known {
 /// All present and former members, including this node.
 pub(crate) struct Members {
     pub(crate) network: Network,
+    /// The network's name on the other members. This machine may use another one.
+    pub(crate) common_name: Name,
     /// Call [`Members::refresh`] after a change of this or the next field.
     pub(crate) ledger: Ledger,
     pub(crate) importer: Importer,
@@ -87,6 +89,7 @@ impl Members {
         let chain = network.chain.clone();
         let mut members = Self {
             ledger: Ledger::restore(scope_of(&chain), stored),
+            common_name: network.name.clone(),
             network,
             importer: Importer::default(),
             chains: BTreeMap::new(),

@@ -261,6 +261,9 @@ impl Driver {
 
     /// Configures the machine, and tells the Node how it is connected.
     async fn set_up(&mut self) -> Result<()> {
+        if let Some(name) = state::load_common_name(self.files.directory()) {
+            self.node.set_common_name(name);
+        }
         self.services.expect(&self.node, &self.settings.service);
         self.host
             .start(&*self.underlay, &mut self.node, self.files.directory())

@@ -100,7 +100,7 @@ impl KeyRotation {
         let next = Identity::generate(entropy::seed());
         let rotated = match invite {
             Some(invite) => {
-                check_network(node, &invite)?;
+                let invite = of_own_network(node, invite)?;
                 state::save_rotation(directory, &Rotation::asked(&next, &invite))
                     .map_err(unwritten)?;
                 return Ok(self.ask_admin(node, directory, invite, next));
@@ -193,10 +193,11 @@ impl KeyRotation {
     }
 }
 
-fn check_network(node: &Node, invite: &Invite) -> Result<(), CallError> {
-    let name = node.status().view(clock::now()).network_name;
-    if invite.network == node.claims().network && invite.network_name == name {
-        return Ok(());
+/// The invite with this machine's name for the network, which the new membership must keep.
+fn of_own_network(node: &Node, mut invite: Invite) -> Result<Invite, CallError> {
+    if invite.network == node.claims().network {
+        invite.network_name = node.status().view(clock::now()).network_name;
+        return Ok(invite);
     }
     let message = format!(
         "this invite is for another network, {}",

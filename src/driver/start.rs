@@ -54,7 +54,8 @@ pub enum Launch {
 pub struct StartParams {
     /// The directory of the node's keys and state. It is created if it does not exist.
     pub state_dir: PathBuf,
-    /// Name of the network. `None`: the name in the state or the invite, otherwise `home`.
+    /// Name of the network on this machine, which may differ from that in an invite. `None`: the
+    /// name in the state or the invite, otherwise `home`.
     pub network: Option<String>,
     /// The name that this machine requests when it creates or joins a network. `None`: the host
     /// name.
@@ -234,6 +235,7 @@ impl<D: Device> Opened<D> {
                 loaded
             }
             (None, Some(invite)) => {
+                let invite = rename(invite, network_name, &directory)?;
                 crate::reach::nat64::discover(&*underlay, &name).await;
                 let mut reached = underlay.reached_beside(&name).await?;
                 let is_userspace = interface.network.is_userspace();
@@ -279,6 +281,7 @@ impl<D: Device> Opened<D> {
                 .await?
             }
             (None, None) => {
+                state::save_common_name(&directory, None)?;
                 on_progress(&Progress::Creating(network_name.to_string()));
                 create(&directory, &params, network_name, &*underlay).await?
             }
@@ -299,6 +302,16 @@ impl<D: Device> Opened<D> {
     }
 }
 
+/// The invite with this machine's name for the network, which the membership then keeps.
+fn rename(mut invite: Invite, name: Name, directory: &StateDirectory) -> Result<Invite> {
+    let common = std::mem::replace(&mut invite.network_name, name);
+    state::save_common_name(
+        directory,
+        (common != invite.network_name).then_some(&common),
+    )?;
+    Ok(invite)
+}
+
 /// Opens the state directory, unless a later version has written to it. Undoes changes that a
 /// killed node left on the host.
 async fn open_directory(state_dir: &Path, host: &mut dyn Host) -> Result<StateDirectory> {
@@ -313,15 +326,6 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     if invite.is_for_logins() && params.login().is_none() {
         let message = "this is not an invite, but the link for single sign-on";
         bail!(CallError::precondition(message, "run `hopmesh login LINK`"));
-    }
-    if let Some(network) = &params.network
-        && network.to_ascii_lowercase() != invite.network_name.as_str()
-    {
-        let message = format!(
-            "this invite is for network {}, not {network}",
-            invite.network_name
-        );
-        bail!(CallError::precondition(message, "leave out --network"));
     }
     Ok(())
 }
@@ -383,32 +387,27 @@ pub(super) fn check_same_network(network: &Network, invite: &Invite) -> Result<(
                  machine is a member"
             ),
             format!(
-                "to switch, run `hopmesh --network {name} leave` first; to be in both, use a \
-                 separate --state-dir"
+                "to be in both, give the new one another name here, as in `hopmesh --network \
+                 friend join`; to switch, run `hopmesh --network {name} leave` first"
             ),
         ));
     }
     Ok(())
 }
 
-/// The name of the network: from the state or the invite if there is one, otherwise from the
-/// command line or the default.
+/// The name of the network on this machine: from the state, the command line, the invite or the
+/// default.
 fn network_name(
     params: &StartParams,
     loaded: Option<&Loaded>,
     invite: Option<&Invite>,
 ) -> Result<Name> {
-    let known = loaded
-        .map(|loaded| &loaded.network.name)
-        .or(invite.map(|invite| &invite.network_name));
-    match known {
-        Some(name) => Ok(name.clone()),
-        None => Ok(params
-            .network
-            .as_deref()
-            .unwrap_or(platform::paths::DEFAULT_NETWORK)
-            .parse()?),
-    }
+    Ok(match (loaded, &params.network, invite) {
+        (Some(loaded), ..) => loaded.network.name.clone(),
+        (None, Some(name), _) => name.parse()?,
+        (None, None, Some(invite)) => invite.network_name.clone(),
+        (None, None, None) => platform::paths::DEFAULT_NETWORK.parse()?,
+    })
 }
 
 fn interface_name(settings: &config::Settings, network: &Name) -> Result<String> {

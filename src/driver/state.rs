@@ -12,7 +12,7 @@ use minicbor::{Decode, Encode};
 use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
 use overlay::{Guest, Identity, LoginSession, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
-use wire::{Candidate, GuestKey, Invite, StreamUrl};
+use wire::{Candidate, GuestKey, Invite, Name, StreamUrl};
 use zeroize::Zeroizing;
 
 pub(crate) use self::damage::RESTORE_KEYS;
@@ -52,6 +52,9 @@ const PLACES: StateFile = StateFile::rebuildable("places");
 
 /// What the guests' configurations contain, without their keys.
 const GUEST_CODES: StateFile = StateFile::precious("guest-codes");
+
+/// The network's name on the other members, if this machine has joined under another one.
+const COMMON_NAME: StateFile = StateFile::precious("common-name");
 
 /// The user to whom each port of a published server belongs.
 const PORT_OWNERS: StateFile = StateFile::precious("port-owners");
@@ -460,6 +463,22 @@ pub(super) fn save_guest_codes(
     codes: &Vec<GuestCode>,
 ) -> Result<(), StoreError> {
     directory.write_or_defer(GUEST_CODES, &wire::cbor::encode(codes))
+}
+
+/// The network's name on the other members, if this machine uses another one.
+pub(super) fn load_common_name(directory: &StateDirectory) -> Option<Name> {
+    load_or_default(directory, COMMON_NAME)
+}
+
+/// Saves the network's name on the other members; `None` if this machine uses the same.
+pub(super) fn save_common_name(
+    directory: &StateDirectory,
+    name: Option<&Name>,
+) -> Result<(), StoreError> {
+    match name {
+        Some(name) => directory.write(COMMON_NAME, &wire::cbor::encode(name)),
+        None => directory.remove(COMMON_NAME),
+    }
 }
 
 /// The users of the published ports. Empty if the file is missing or damaged.

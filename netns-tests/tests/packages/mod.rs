@@ -2,5 +2,6 @@
 
 mod bug_report;
 mod machines;
+mod second_network;
 mod state;
 mod variables;

@@ -51,6 +51,11 @@ impl InviteState {
 }
 
 impl Node {
+    /// Sets the network's name for invites and links, on a machine that uses another one itself.
+    pub fn set_common_name(&mut self, name: Name) {
+        self.membership.set_common_name(name);
+    }
+
     /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite
     /// only after that write has succeeded. Other nodes learn of it at that time.
     ///

@@ -237,6 +237,10 @@ impl Membership {
         &self.members
     }
 
+    pub(super) fn set_common_name(&mut self, name: Name) {
+        self.members.common_name = name;
+    }
+
     pub(super) fn is_revoked(&self) -> bool {
         self.is_revoked
     }

@@ -67,7 +67,7 @@ impl Membership {
         addresses.truncate(ADDRESSES_MAX);
         wire::open::link(
             self.members.id(),
-            self.members.network.name.clone(),
+            self.members.common_name.clone(),
             own,
             addresses,
         )

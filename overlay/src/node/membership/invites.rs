@@ -82,7 +82,7 @@ impl Membership {
         self.push(MembershipOutput::Write(StateFile::Invites));
         Ok(Invite {
             network: self.members.id(),
-            network_name: self.members.network.name.clone(),
+            network_name: self.members.common_name.clone(),
             issuer: context.identity.node(),
             id: issued.id,
             secret: issued.secret,

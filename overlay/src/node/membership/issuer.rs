@@ -499,7 +499,7 @@ impl Membership {
     ) -> Answer {
         let mut contacts = self.contacts_among(others, way, context);
         let answer = |contacts: &[Contact]| Answer::Accepted {
-            network_name: self.members.network.name.clone(),
+            network_name: self.members.common_name.clone(),
             chain: chain.encode().into(),
             epoch: self.members.network.secrets.current().epoch(),
             secret: (*self.members.network.secrets.current().bytes()).into(),

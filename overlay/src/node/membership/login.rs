@@ -94,7 +94,7 @@ impl Membership {
     pub(crate) fn login_link(&self, page: Option<Page>, context: &Context<'_>) -> wire::Invite {
         let link = wire::open::link(
             self.members.id(),
-            self.members.network.name.clone(),
+            self.members.common_name.clone(),
             context.identity.node(),
             self.invite_addresses(context),
         );
