@@ -54,6 +54,12 @@ impl OwnDht {
         )
     }
 
+    /// A line for /etc/hosts, with which the default settings lead to this DHT.
+    #[must_use]
+    pub fn hosts_line(&self) -> String {
+        format!("{} router.bt.ouinet.work\n", self.entry.ip())
+    }
+
     /// Removes the node that the configuration uses for bootstrapping.
     pub fn lose_entry(&mut self) {
         self.nodes.remove(0);

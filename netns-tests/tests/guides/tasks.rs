@@ -36,7 +36,7 @@ fn the_commands_of_the_readme_work() {
     let world = World::new(Package::Copied);
     let _port_mapping = world.home.map_ports(Asked::ByPcp);
     Reader::follow(&world, "README.md", |reader| {
-        // The lab has no DHT, so the invite needs the mapped address.
+        // The phone needs the mapped address.
         reader.through("hopmesh up");
         world.await_output(
             "nas",
@@ -94,7 +94,8 @@ fn every_task_in_the_book_is_followed() {
     );
 }
 
-fn home_server(world: &World, _: &mut Reader<'_>) {
+fn home_server(world: &World, reader: &mut Reader<'_>) {
+    reader.through("hopmesh netcheck");
     world
         .home
         .forward_port("udp", 41820, address(world.machine("nas")));

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use netns_tests::package::build;
 use netns_tests::{
-    Booted, DEADLINE, IdentityProvider, Internet, Machine, NatKind, Plan, Process, ProviderKind,
+    Booted, DEADLINE, IdentityProvider, Internet, Machine, NatKind, OwnDht, Plan, Process, ProviderKind,
     Router, wait_until,
 };
 
@@ -41,6 +41,7 @@ pub(super) enum Package {
 /// A home, an office, a café and a hotel, and some machines on the internet.
 pub(super) struct World {
     _servers: Vec<Process>,
+    dht: OwnDht,
     provider: OnceCell<IdentityProvider>,
     /// A machine boots when it gets its first command.
     machines: BTreeMap<String, (OnceCell<Booted>, Machine)>,
@@ -94,6 +95,7 @@ impl World {
             machines.map(|machine| (machine.name().to_owned(), (OnceCell::new(), machine)));
         Self {
             _servers: servers,
+            dht: OwnDht::new(&internet),
             provider: OnceCell::new(),
             machines: machines.collect(),
             package,
@@ -124,6 +126,7 @@ impl World {
             self.home.wan4(),
             address(self.machine("site"))
         );
+        let hosts = hosts + &self.dht.hosts_line();
         fs::write(system.path("etc/hosts"), hosts).expect("the system is writable");
         // systemd-nspawn makes /proc/sys read-only if it uses an existing network namespace.
         system.shell("mount -o remount,bind,rw /proc/sys");

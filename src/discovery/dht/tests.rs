@@ -154,11 +154,16 @@ async fn check_meeting(entries: [&[String]; 2]) {
     assert_eq!(seen.await.port(), b.socket.local_addr().unwrap().port());
 
     let (info_hash, port) = ([5; 20], 41_820);
-    a.dht.handle_request(DhtRequest::Announce { info_hash, port });
-    let found = b.insist(DhtRequest::Lookup { info_hash }, &mut a, |event| match event {
-        DhtEvent::Peers(addresses) => addresses.first().map(ToString::to_string),
-        _ => None,
-    });
+    a.dht
+        .handle_request(DhtRequest::Announce { info_hash, port });
+    let found = b.insist(
+        DhtRequest::Lookup { info_hash },
+        &mut a,
+        |event| match event {
+            DhtEvent::Peers(addresses) => addresses.first().map(ToString::to_string),
+            _ => None,
+        },
+    );
     assert_eq!(found.await, "127.0.0.1:41820");
 
     // A call, and its answer in the same slot.
@@ -179,10 +184,14 @@ async fn check_meeting(entries: [&[String]; 2]) {
         });
         assert_eq!(read.await, [tag as u8; 352]);
 
-        let writer = b.insist(DhtRequest::Confirm { seed, tag }, &mut a, |event| match event {
-            DhtEvent::Confirmed { tag, ip } => Some((tag, ip)),
-            _ => None,
-        });
+        let writer = b.insist(
+            DhtRequest::Confirm { seed, tag },
+            &mut a,
+            |event| match event {
+                DhtEvent::Confirmed { tag, ip } => Some((tag, ip)),
+                _ => None,
+            },
+        );
         assert_eq!(writer.await, (tag, Ipv4Addr::LOCALHOST));
         std::mem::swap(&mut a, &mut b);
     }

@@ -64,7 +64,7 @@ impl Libtorrent {
     }
 
     /// The sequence number and the value that libtorrent finds for a key.
-    fn self.get(public_key: &[u8; 32]) -> (u64, Vec<u8>) {
+    fn get(&mut self, public_key: &[u8; 32]) -> (u64, Vec<u8>) {
         self.command(&format!("get {}", hex(public_key)));
         let answer = self.answer("value ");
         let (sequence, value) = answer.split_once(' ').unwrap();
@@ -109,7 +109,12 @@ async fn libtorrent_finds_what_we_store_among_all_nodes() {
     let value: Vec<u8> = (0..=255).collect();
     // The other nodes do not lead to libtorrent, so a client misses it if they answer much sooner.
     let mut attempts = 1..10;
-    while entered(&entries).await.put(*slot().seed(), &value, 1_800_000_000).await <= OTHER_NODES {
+    while entered(&entries)
+        .await
+        .put(*slot().seed(), &value, 1_800_000_000)
+        .await
+        <= OTHER_NODES
+    {
         assert!(
             attempts.next().is_some(),
             "the nodes of both implementations must accept the value"

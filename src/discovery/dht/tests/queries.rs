@@ -22,10 +22,7 @@ async fn one_client_finds_the_value_of_another_and_the_newer_value_wins() {
     let mut a = entered(&network.bootstrap[..2]).await;
     let mut b = entered(&network.bootstrap[18..]).await;
     let seed = *slot(1).seed();
-    assert!(
-        b.get(seed).await.is_empty(),
-        "the slot must start empty"
-    );
+    assert!(b.get(seed).await.is_empty(), "the slot must start empty");
     assert!(
         a.put(seed, b"first", 100).await >= NEIGHBOURS,
         "the closest nodes must store the value"
@@ -59,10 +56,7 @@ async fn invalid_values_are_refused_locally() {
     let network = network();
     let mut a = entered(&network.bootstrap[..1]).await;
     let seed = *slot(3).seed();
-    assert_eq!(
-        a.put(seed, &vec![0; VALUE_LENGTH_MAX + 1], 1).await,
-        0
-    );
+    assert_eq!(a.put(seed, &vec![0; VALUE_LENGTH_MAX + 1], 1).await, 0);
     assert_eq!(
         a.put(seed, b"x", u64::MAX).await,
         0,
@@ -114,7 +108,10 @@ async fn an_isolated_client_answers_at_once_and_joins_when_a_node_appears() {
         .bind_address([127, 0, 0, 1].into());
     let _node = builder.build().unwrap();
     let contacts = a.enter().await.contacts;
-    assert_eq!(Vec::from_iter(contacts.iter().map(|it| it.port())), [entry.port()]);
+    assert_eq!(
+        Vec::from_iter(contacts.iter().map(|it| it.port())),
+        [entry.port()]
+    );
 }
 
 #[tokio::test]
