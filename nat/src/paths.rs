@@ -29,7 +29,7 @@ use crate::limits::{
     PROBES_MAX, REORDERING_MAX, TRAFFIC_CHECK_ACTIVE,
 };
 use crate::unverified::UnverifiedAddressBudget;
-use crate::{Remote, SocketId};
+use crate::{Remote, SocketId, distinct};
 use challenge::Challenge;
 use choice::Choice;
 pub use choice::Diversion;
@@ -114,8 +114,8 @@ pub struct Paths {
     peer_circuit: Option<Remote>,
     /// A TCP stream that may lead to the peer.
     stream: Option<Remote>,
-    /// A path on which the peer has answered a knock, and until when we rely on that.
-    opened: Option<(Remote, Instant)>,
+    /// The paths on which a hole punch without a session got an answer, and until when they count.
+    opened: Vec<(Remote, Instant)>,
     queue: VecDeque<Remote>,
     announcements: VecDeque<(Announcement, Remote)>,
     choice: Choice,
@@ -237,10 +237,8 @@ impl Paths {
             .targets()
             .into_iter()
             .map(|c| Remote::udp(c.socket_address()));
-        let opened = self.opened.map(|(remote, _)| remote);
-        let direct = opened
-            .into_iter()
-            .chain(direct.filter(|remote| Some(*remote) != opened));
+        let opened = self.opened.iter().map(|(remote, _)| *remote);
+        let direct = distinct(opened.chain(direct), usize::MAX);
         let others = self.circuit.into_iter().chain(self.stream).chain(direct);
         let primary = self.primary();
         primary
@@ -258,10 +256,11 @@ impl Paths {
         is_alone: bool,
         now: Instant,
     ) {
-        let open = self.open_path(now);
+        let mut open = targets.clone();
+        open.retain(|remote| Some(*remote) == self.primary() || self.is_opened(*remote, now));
         let remembered = self.candidates.remembered();
         targets.retain(|remote| match remote.candidate() {
-            Some(candidate) if Some(*remote) != open && !remembered.contains(&candidate) => self
+            Some(candidate) if !open.contains(remote) && !remembered.contains(&candidate) => self
                 .unverified
                 .take(candidate.socket_address().ip(), times, is_alone, now),
             Some(_) | None => true,
@@ -270,14 +269,15 @@ impl Paths {
 
     /// A hole punch without a session has opened this path. Handshakes try it too.
     pub fn handle_opened(&mut self, remote: Remote, now: Instant) {
-        self.opened = Some((remote, now + OPENED_LIFE));
+        self.opened.retain(|(_, until)| now < *until);
+        self.opened.push((remote, now + OPENED_LIFE));
     }
 
-    /// The primary path, or else one that a hole punch has just opened.
+    /// Whether such a hole punch has just opened this path.
     #[must_use]
-    pub fn open_path(&self, now: Instant) -> Option<Remote> {
-        let opened = self.opened.filter(|(_, until)| now < *until);
-        self.primary().or(opened.map(|(remote, _)| remote))
+    pub fn is_opened(&self, remote: Remote, now: Instant) -> bool {
+        let mut opened = self.opened.iter();
+        opened.any(|(it, until)| *it == remote && now < *until)
     }
 
     /// A hop observes the peer at these addresses.
@@ -563,7 +563,7 @@ impl Paths {
     }
 
     fn promote(&mut self, remote: Remote, round_trip: Option<Duration>, now: Instant) {
-        self.opened = None;
+        self.opened.clear();
         let last_probe = self.primary.map_or(now, |primary| primary.last_probe);
         let same = self.primary.filter(|primary| primary.remote == remote);
         if same.is_none() {

@@ -271,8 +271,8 @@ impl Joiner {
     /// [`crate::PeeringCommands::handle_enrolment_path`].
     #[must_use]
     pub fn punched_path(&self) -> Option<Remote> {
-        let opened = self.rendezvous.as_ref()?.path();
-        opened.filter(|path| self.answer_path == Some(*path))
+        let opened = self.rendezvous.as_ref()?.paths();
+        self.answer_path.filter(|path| opened.contains(path))
     }
 
     /// Processes a datagram. One that is not a reply to us changes nothing.
@@ -653,7 +653,7 @@ impl Joiner {
                     .addresses
                     .iter()
                     .map(|c| Remote::udp(c.socket_address()));
-                let met = self.rendezvous.iter().filter_map(Rendezvous::path);
+                let met = self.rendezvous.iter().flat_map(Rendezvous::paths).copied();
                 named
                     .chain(self.streams.iter().copied())
                     .chain(met)

@@ -472,3 +472,13 @@ fn samples_varying_ports_to_distinguish_sequences_from_blocks() {
         (None, None)
     );
 }
+
+#[test]
+fn liars_who_report_early_do_not_outlast_a_majority() {
+    let mut fixture = Fixture::new();
+    let lie = "99.9.9.9:9";
+    for (number, observed) in (1..).zip([OURS, lie, lie, OURS, OURS]) {
+        fixture.observe(member(number), observed);
+    }
+    assert_eq!(fixture.reflexive(), [OURS]);
+}

@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 
 use netns_tests::package::build;
 use netns_tests::{
-    Booted, DEADLINE, IdentityProvider, Internet, Machine, NatKind, OwnDht, Plan, Process, ProviderKind,
-    Router, wait_until,
+    Booted, DEADLINE, IdentityProvider, Internet, Machine, NatKind, OwnDht, Plan, Process,
+    ProviderKind, Router, wait_until,
 };
 
 use super::reader::PATIENCE;

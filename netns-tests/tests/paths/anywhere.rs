@@ -84,7 +84,6 @@ impl Lab {
     fn wake_elsewhere(&self) {
         self.laptop.unplug();
         self.laptop.signal(Signal::STOP);
-        let _pings = self.nas.start(&["ping", &self.laptop_address()]);
         wait_until("the NAS misses the laptop", PATIENCE, || {
             (self.nas.status()["peers"][0]["state"] != "connected").then_some(())
         });
@@ -92,11 +91,6 @@ impl Lab {
             .carry_to(&router(&self.internet, self.away, self.ipv6));
         use_temporary_address(&self.laptop);
         self.laptop.signal(Signal::CONT);
-    }
-
-    fn laptop_address(&self) -> String {
-        let status = self.nas.status();
-        status["peers"][0]["ipv4"].as_str().unwrap().to_owned()
     }
 
     /// Waits until the laptop reaches the NAS after an event.

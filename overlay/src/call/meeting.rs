@@ -3,10 +3,14 @@
 //! They have no session yet, so the probes are knocks, which every node answers on each of its
 //! sockets. A few go to the addresses that the other side names. A search for ports sends thousands,
 //! so it waits until the DHT has seen the other side at its address.
+//!
+//! An answer does not say who has sent it: a private address may belong to a neighbour, or to this
+//! machine. A meeting therefore goes on until its owner has reached the other side.
 
 use super::{CallOutput, Slot};
 use crate::limits::{
-    ANSWER_HOLD, CONFIRMATION_RETRY, HOPELESS_MEETING_TIME, LISTEN_INTERVAL_SLOW, MEETING_TIME,
+    ANSWER_HOLD, CONFIRMATION_RETRY, HOPELESS_MEETING_TIME, LISTEN_INTERVAL_SLOW,
+    MEETING_PATHS_MAX, MEETING_TIME,
 };
 use crate::node::DhtRequest;
 use nat::{Punch, PunchOutput, PunchParams, Remote, Side, SocketId, Strategy, stun};
@@ -30,12 +34,12 @@ pub(crate) struct Meeting {
     strategy: Strategy,
     /// The slot and the tag of each message of the other side, the latest last.
     messages: Vec<(Slot, u64)>,
-    /// `None` until the first message, and once a knock is answered.
+    /// `None` until the first message.
     plain: Option<Punch>,
     search: Search,
     search_start: Instant,
     sockets: Option<(SocketId, u16)>,
-    path: Option<Remote>,
+    paths: Vec<Remote>,
     knocks: u32,
     began: Instant,
     next: Instant,
@@ -47,7 +51,8 @@ enum Search {
     /// It waits for its start, or for another search.
     Confirmed,
     Running(Box<Punch>),
-    Over,
+    /// No search is possible.
+    None,
 }
 
 impl Meeting {
@@ -64,11 +69,11 @@ impl Meeting {
             search: if may_search {
                 Search::Unconfirmed(now + delay.saturating_sub(CONFIRMATION_RETRY))
             } else {
-                Search::Over
+                Search::None
             },
             search_start: now + delay,
             sockets: None,
-            path: None,
+            paths: vec![],
             knocks: 0,
             began: now,
             next: now,
@@ -77,7 +82,7 @@ impl Meeting {
 
     /// Whether a message between these sides continues this meeting.
     pub(crate) fn is_between(&self, ours: &Side, theirs: &Side) -> bool {
-        self.params.ours.is_like(ours) && self.params.theirs.is_like(theirs) && self.path.is_none()
+        self.params.ours.is_like(ours) && self.params.theirs.is_like(theirs)
     }
 
     /// Handles the other side's call or answer. After an answer, its NAT is open for us.
@@ -114,15 +119,13 @@ impl Meeting {
         }
     }
 
-    /// Handles a STUN response. Returns whether it is the first answer to our knocks.
+    /// Handles a STUN response. Returns whether it answers our knocks on a new path.
     pub(crate) fn handle_response(&mut self, bytes: &[u8], remote: Remote) -> bool {
         let is_ours = stun::response_transaction(bytes) == Some(self.params.transaction);
-        if !is_ours || self.path.is_some() {
-            return false;
-        }
-        // The sockets stay open, because the other side may have found another one.
-        (self.path, self.plain, self.search) = (Some(remote), None, Search::Over);
-        true
+        let is_new =
+            is_ours && !self.paths.contains(&remote) && self.paths.len() < MEETING_PATHS_MAX;
+        self.paths.extend(is_new.then_some(remote));
+        is_new
     }
 
     /// Sends what is due. A search begins only if `begin_search` returns the first of 256 free
@@ -153,7 +156,7 @@ impl Meeting {
                     self.search = Search::Running(self.punch(self.strategy, first, now).into());
                 }
             }
-            (Search::Unconfirmed(_) | Search::Running(_) | Search::Over, _) => {}
+            (Search::Unconfirmed(_) | Search::Running(_) | Search::None, _) => {}
         }
 
         let search = if let Search::Running(punch) = &mut self.search {
@@ -207,9 +210,9 @@ impl Meeting {
         Some((*slot, LISTEN_INTERVAL_SLOW))
     }
 
-    /// The path on which a knock was answered.
-    pub(crate) fn path(&self) -> Option<Remote> {
-        self.path
+    /// The paths on which a knock was answered.
+    pub(crate) fn paths(&self) -> &[Remote] {
+        &self.paths
     }
 
     /// The first socket ID of the search, and the number of its sockets; `None` before a search.
@@ -231,9 +234,9 @@ impl Meeting {
         (self.knocks, self.began)
     }
 
-    /// Whether no knock was answered, and the two NATs leave no port to search for.
+    /// Whether the two NATs leave no port to search for.
     pub(crate) fn is_hopeless(&self) -> bool {
-        matches!(self.strategy, Strategy::Hopeless(_)) && self.path.is_none()
+        matches!(self.strategy, Strategy::Hopeless(_))
     }
 
     pub(crate) fn end(&self) -> Instant {

@@ -83,9 +83,9 @@ impl Rendezvous {
         }
     }
 
-    /// The path that the meeting has opened.
-    pub(super) fn path(&self) -> Option<Remote> {
-        self.meeting.as_ref()?.1.path()
+    /// The paths that the meeting has opened.
+    pub(super) fn paths(&self) -> &[Remote] {
+        self.meeting.as_ref().map_or(&[], |(_, it)| it.paths())
     }
 
     pub(super) fn handle_dht(
@@ -170,7 +170,7 @@ impl Rendezvous {
         }
     }
 
-    /// Handles a datagram that may belong to the meeting. Returns whether it has opened the path.
+    /// Handles a datagram that may belong to the meeting. Returns whether it has opened a path.
     pub(super) fn handle_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) -> bool {
         let (Some((_, meeting)), Remote::Udp { socket, address }) = (&mut self.meeting, remote)
         else {

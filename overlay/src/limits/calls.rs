@@ -51,6 +51,8 @@ pub const ANSWER_HOLD: Duration = Duration::from_millis(2500);
 /// `status` and `why` report a failed meeting for this long. A peer that is still running has called
 /// again by then.
 pub const MEETING_MEMORY: Duration = Duration::from_secs(45 * 60);
+/// Paths that one meeting opens: one for each address of a call, and one that a search finds.
+pub const MEETING_PATHS_MAX: usize = wire::call::CALL_CANDIDATES_MAX + 2;
 /// Simultaneous meetings.
 pub const MEETINGS_MAX: usize = 8;
 /// Interval at which the DHT is asked for the other side's address, whose announcement follows its

@@ -3,7 +3,9 @@
 
 use super::lab::{Lab, Store, UNIX_S, any_member, enter_dht, entered, tell};
 use crate::joiner::JoinError;
-use crate::limits::{CALL_AGE_MAX_S, ENROLMENT_TIMEOUT, MEETING_TIME, RENDEZVOUS_TIMEOUT};
+use crate::limits::{
+    CALL_AGE_MAX_S, ENROLMENT_LIFE, ENROLMENT_TIMEOUT, MEETING_TIME, RENDEZVOUS_TIMEOUT,
+};
 use crate::{DhtEvent, DhtRequest, Identity, RendezvousParams};
 use nat::Remote;
 use std::collections::BTreeSet;
@@ -165,7 +167,7 @@ fn only_members_and_holders_of_open_invites_learn_our_addresses() {
     lab.apply(&used, "used");
     lab.command(0, |node, now| node.revoke("former", now))
         .unwrap();
-    lab.run(SECOND);
+    lab.run(2 * ENROLMENT_LIFE);
 
     let [own, member, former] = [0, 1, 2].map(|at| lab.machines[at].identity());
     let stranger = Identity::generate([9; 32]);

@@ -632,10 +632,13 @@ fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     store.run(&mut lab, 3600);
     // Each search now uses two keys: that of the day, and the undated one.
     assert!(
-        (20..=28).contains(&store.gets.len()),
+        (14..=20).contains(&store.gets.len()),
         "{}",
         store.gets.len()
     );
+    store.gets.clear();
+    store.run(&mut lab, 3600);
+    assert_eq!(store.gets.len(), 2, "a peer that returns calls us");
 
     let mut lab = Lab::with(&["b", "c", "d", "e", "f", "g"]);
     (1..7).for_each(|at| lab.machines[at].is_up = false);

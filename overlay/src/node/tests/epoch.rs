@@ -581,21 +581,38 @@ fn a_newcomer_gets_the_latest_secret_and_talks_to_all() {
     assert!(lab.connected(n, 1) && lab.connected(n, 0));
 }
 
-#[test]
-fn a_returning_node_finds_an_anchor_in_the_dht() {
+/// The third machine is off, and has missed three secrets.
+fn scattered_after_new_secrets() -> Lab {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
     (0..3).for_each(|n| roll(&mut lab, &format!("x{n}")));
-    // All machines have moved, and only the anchor can be dialled.
+    // All machines have moved.
     lab.carry(0, 70);
     lab.carry(1, 71);
     lab.carry(2, 72);
     lab.run(10 * SECOND);
+    lab
+}
+
+#[test]
+fn a_returning_node_calls_with_an_outdated_secret() {
+    let mut lab = scattered_after_new_secrets();
+    lab.restart(2);
+    enter_dht(&mut lab);
+    Store::default().run(&mut lab, 20);
+    assert!(lab.connected(2, 0));
+    assert_eq!(epoch(&lab, 2), 4);
+}
+
+#[test]
+fn without_calls_a_returning_node_finds_only_an_anchor_in_the_dht() {
+    let mut lab = scattered_after_new_secrets();
     for (is_anchor, rounds) in [(false, 40), (true, 200)] {
         lab.command(0, |node, _| node.peering.prober.set_anchor(is_anchor));
         lab.restart(2);
         enter_dht(&mut lab);
         let mut store = Store::default();
+        store.is_jammed = true;
         for _ in 0..rounds {
             if lab.connected(2, 0) {
                 break;

@@ -207,7 +207,8 @@ impl Pair {
             realm = self.world.add_router(Kind::PortRestricted, outer, wan);
         }
 
-        let subnet = machine as u8 * (1 + self.random.below(200) as u8);
+        // The two machines often have the same private address.
+        let subnet = (machine * self.random.below(3)) as u8;
         let mut addresses = vec![IpAddr::from([192, 168, subnet, 10])];
         if access == Access::RandomWithIpv6 {
             let prefix = 0x2a00_u128 << 112 | u128::from(self.random.u64() as u32) << 64;

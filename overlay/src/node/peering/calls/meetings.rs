@@ -82,7 +82,7 @@ impl Meetings {
         }
     }
 
-    /// Handles the answer to a knock. The first one of a meeting starts a handshake on its path.
+    /// Handles the answer to a knock. The first one on each path starts a handshake there.
     pub(crate) fn handle_response(
         &mut self,
         bytes: &[u8],

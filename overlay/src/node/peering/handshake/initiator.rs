@@ -138,12 +138,12 @@ impl Initiator {
         if avoids_nat {
             // The path of a session or of a meeting is open already. If it starts at a spare socket,
             // its address is not among the remembered ones.
-            let is_open = peer.is_connected() || peer.paths.primary().is_none();
-            let in_use = peer.paths.open_path(now).filter(|_| is_open);
+            let in_use = peer.paths.primary().filter(|_| peer.is_connected());
+            let is_open = |it: Remote| Some(it) == in_use || peer.paths.is_opened(it, now);
             let remembered = peer.paths.candidates.remembered();
             let is_safe =
                 |it: Candidate| is_private(it.socket_address().ip()) || remembered.contains(&it);
-            targets.retain(|it| Some(*it) == in_use || it.candidate().is_none_or(is_safe));
+            targets.retain(|it| is_open(*it) || it.candidate().is_none_or(is_safe));
         }
 
         peer.paths

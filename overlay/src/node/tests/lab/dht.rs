@@ -46,6 +46,8 @@ pub(crate) fn enter_dht(lab: &mut Lab) {
 pub(crate) struct Store {
     pub(crate) values: BTreeMap<[u8; 32], Vec<u8>>,
     pub(crate) gets: Vec<[u8; 32]>,
+    /// Whether somebody overwrites every call at once.
+    pub(crate) is_jammed: bool,
     announced: Vec<([u8; 20], SocketAddr)>,
     /// The value that each listener of a slot has seen last.
     listening: BTreeMap<(SocketAddr, [u8; 32]), Vec<u8>>,
@@ -125,6 +127,7 @@ impl Store {
                 }
                 vec![]
             }
+            DhtRequest::Write { .. } if self.is_jammed => vec![],
             DhtRequest::Write {
                 seed, value, tag, ..
             } => {
