@@ -342,10 +342,11 @@ pub(crate) const LINGER: Duration = Duration::from_millis(1500);
 
 /// Interval between the rounds of a search. Even the worst NATs keep a mapping four times as long.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// The low TTL in each round: it passes a home's router, then a carrier's NAT behind a hotspot. The
-/// number of rounds is the budget of a search: 6,144 ports, of which the first 1,024 find one of 128
-/// sockets in 87 % of attempts.
-pub(crate) const REPEAT_TTLS: [u8; 6] = [OPENER_TTL, 3, 4, 6, 8, 12];
+/// The TTLs of openers, two in each round. They pass a home's routers first, and then a carrier's NAT
+/// behind a hotspot. The six rounds are the budget of a search: 6,144 ports, of which the first 1,024
+/// find one of 256 sockets in 98 % of attempts.
+pub(crate) const REPEAT_TTLS: [Option<u8>; 7] =
+    [Some(3), Some(5), Some(8), Some(12), None, None, None];
 /// The search begins this much later than the openers of a peer that starts at the same time.
 pub(crate) const REPEAT_SPRAY_LAG: Duration = Duration::from_millis(500);
 /// Interval between plain probes in the first second, and afterwards.

@@ -176,21 +176,16 @@ pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strate
 }
 
 /// The search of two sides without a common start, and the time that plain probes get before it.
-/// `opens_on_tie` must be true on exactly one side.
 ///
 /// Two stable ports need a search too if an early datagram has made a NAT assign another one.
 #[must_use]
-pub fn search_without_start(
-    ours: &Side,
-    theirs: &Side,
-    opens_on_tie: bool,
-) -> (Strategy, Duration) {
+pub fn search_without_start(ours: &Side, theirs: &Side) -> (Strategy, Duration) {
     let birthday = |opens| Strategy::Birthday {
         role: if opens { Role::Opens } else { Role::Sprays },
         ports: BIRTHDAY_PORTS,
     };
     let (strategy, is_needed) = match [ours, theirs].map(|side| has_stable_port(&side.profile)) {
-        [true, true] => (birthday(opens_on_tie), false),
+        [true, true] => (birthday(false), false),
         [false, false] => (blocks(&ours.profile.ports, &theirs.profile.ports), true),
         [is_stable, _] => (birthday(!is_stable), true),
     };

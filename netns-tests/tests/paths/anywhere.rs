@@ -127,6 +127,14 @@ fn a_laptop_on_a_hotspot_meets_its_home() {
     Lab::new(NatKind::PortRestricted, NatKind::SymRandom, Ipv6::Absent).join_and_wake();
 }
 
+/// The laptop's first datagrams, to the last known address, make the home's router change its port.
+#[test]
+fn a_laptop_meets_its_home_behind_a_linux_router() {
+    for away in [NatKind::PortRestricted, NatKind::SymRandom] {
+        Lab::new(NatKind::LinuxOpenInput, away, Ipv6::Absent).join_and_wake();
+    }
+}
+
 #[test]
 fn a_laptop_meets_its_home_behind_a_carrier() {
     Lab::new(NatKind::SymRandom, NatKind::PortRestrictedX, Ipv6::Absent).join_and_wake();

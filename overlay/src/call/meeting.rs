@@ -21,8 +21,6 @@ use wire::call::Call;
 pub(crate) struct MeetingParams {
     pub(crate) ours: Side,
     pub(crate) theirs: Side,
-    /// Whether our node ID is the lower one.
-    pub(crate) is_first: bool,
     /// The transaction ID of our knocks.
     pub(crate) transaction: [u8; 12],
     /// Determines the order of ports.
@@ -58,8 +56,7 @@ enum Search {
 impl Meeting {
     /// Prepares a meeting. It begins with [`Meeting::handle_message`].
     pub(crate) fn new(params: MeetingParams, now: Instant) -> Self {
-        let (strategy, delay) =
-            nat::search_without_start(&params.ours, &params.theirs, params.is_first);
+        let (strategy, delay) = nat::search_without_start(&params.ours, &params.theirs);
         let may_search = strategy.is_hard() && params.theirs.public.is_some();
         Self {
             params,

@@ -158,7 +158,6 @@ impl Rendezvous {
                 let params = MeetingParams {
                     ours,
                     theirs,
-                    is_first: identity.node() < answer.node,
                     transaction: random.bytes(),
                     seed: random.u64(),
                 };

@@ -178,8 +178,13 @@ impl Nat {
             Dependence::AddressDependent => Some(Remotes::Of(to.ip())),
             Dependence::AddressAndPortDependent | Dependence::Unknown => None,
         };
-        let shared = shared_by.and_then(|remotes| self.flows.outer_of(inner, remotes, now));
-        let outer = match shared {
+        let shared = |is_displaced| self.flows.outer_of(inner, shared_by?, is_displaced, now);
+        let displaced = self
+            .behaviour
+            .reuses_displaced
+            .then(|| shared(true))
+            .flatten();
+        let outer = match displaced.or_else(|| shared(false)) {
             Some(outer) => outer,
             None => {
                 let port = self.choose(inner, to, now)?;
@@ -194,7 +199,7 @@ impl Nat {
             let port = self.random_port(PORT_MIN..=u16::MAX, inner, to, now)?;
             return Some((self.outer(port), true));
         }
-        Some((outer, false))
+        Some((outer, displaced.is_some()))
     }
 
     fn outer(&self, port: u16) -> SocketAddr {

@@ -7,23 +7,31 @@ use crate::limits::{
     REPEAT_SPRAY_LAG, REPEAT_TTLS, SPRAY_GAP,
 };
 use crate::punch::side::{Side, targets};
+use crate::punch::strategy::has_stable_port;
 use crate::punch::{PunchParams, Role, Strategy};
 use std::net::SocketAddr;
 use std::time::Instant;
 use wire::{Ports, SplitMix64};
+
+const ROUNDS: u32 = REPEAT_TTLS.len() as u32 - 1;
 
 impl PunchPlan {
     pub(crate) fn repeated(params: &PunchParams) -> Self {
         let mut plan = Self {
             sockets: 0,
             sequences: Vec::new(),
-            lasts: REPEAT_INTERVAL * REPEAT_TTLS.len() as u32,
+            lasts: REPEAT_INTERVAL * ROUNDS,
         };
         match (params.strategy, params.theirs.aim()) {
-            (Strategy::Birthday { role, .. }, Some(aim)) => match role {
-                Role::Opens => plan.repeat_openers(params, aim),
-                Role::Sprays => plan.repeat_search(params, aim),
-            },
+            (Strategy::Birthday { role, .. }, Some(aim)) => {
+                // With two stable ports, both sides play both parts: either may have lost its port.
+                if role == Role::Opens || has_stable_port(&params.theirs.profile) {
+                    plan.repeat_openers(params, aim);
+                }
+                if role == Role::Sprays {
+                    plan.repeat_search(params, aim);
+                }
+            }
             (Strategy::BlockBirthday { probes }, Some(aim)) => plan.try_blocks(params, aim, probes),
             _ => plan.repeat_probes(params),
         }
@@ -48,14 +56,14 @@ impl PunchPlan {
         }
     }
 
-    /// We do not know how many routers lead to our outermost NAT. Half of the sockets therefore
-    /// send with a full TTL, which spoils their ports at some NATs in front of the peer. For these,
-    /// the other half raise their TTL in each round.
+    /// We do not know how many routers lead to our outermost NAT, so the TTL rises in each round, and
+    /// half of the sockets are a round ahead. It begins low, because an opener that arrives makes some
+    /// NATs change the peer's port.
     fn repeat_openers(&mut self, params: &PunchParams, aim: SocketAddr) {
         self.sockets = BIRTHDAY_SOCKETS;
         let half = BIRTHDAY_SOCKETS / 2;
-        for (start, low) in rounds(params.start).zip(REPEAT_TTLS) {
-            for (before, ttl) in [(0, Some(low)), (half, None)] {
+        for (start, ttls) in rounds(params.start).zip(REPEAT_TTLS.windows(2)) {
+            for (before, &ttl) in [0, half].into_iter().zip(ttls) {
                 let schedule = Schedule::Sockets(later(params.first_socket, before), half, aim);
                 self.sequences.push(ProbeSequence {
                     ttl,
@@ -85,5 +93,5 @@ impl PunchPlan {
 }
 
 fn rounds(start: Instant) -> impl Iterator<Item = Instant> {
-    (0..REPEAT_TTLS.len() as u32).map(move |round| start + REPEAT_INTERVAL * round)
+    (0..ROUNDS).map(move |round| start + REPEAT_INTERVAL * round)
 }

@@ -1,7 +1,7 @@
 //! The two machines of a meeting, and what happens to them.
 
 use super::{Access, DAY, MINUTE};
-use crate::nat::Kind;
+use crate::nat::{Behaviour, Kind};
 use crate::{Activity, Conditions, Family, Random, Realm, Violation, World};
 use overlay::{InviteRequest, JoinError};
 use problem::Problem;
@@ -200,7 +200,11 @@ impl Pair {
             _ => *self.random.one_of(access.kinds()),
         };
         let wan = self.public_address();
-        let outer = self.world.add_router(kind, Realm::INTERNET, wan);
+        let behaviour = Behaviour {
+            reuses_displaced: true,
+            ..kind.into()
+        };
+        let outer = self.world.add_router(behaviour, Realm::INTERNET, wan);
         let mut realm = outer;
         if self.random.per_mille(300) {
             let wan = IpAddr::from([100, 64, 0, 2]);

@@ -88,12 +88,13 @@ impl Flows {
             .filter(|flow| self.is_alive(flow, now))
     }
 
-    /// Returns the outer address that an inner socket uses towards some remote sockets, ignoring
-    /// displaced flows.
+    /// Returns the outer address that an inner socket uses towards some remote sockets, in the flows
+    /// that are displaced or in the others.
     pub(super) fn outer_of(
         &self,
         inner: SocketAddr,
         to: Remotes,
+        is_displaced: bool,
         now: Instant,
     ) -> Option<SocketAddr> {
         let (least, most) = to.bounds();
@@ -102,7 +103,7 @@ impl Flows {
             .range((inner, least)..=(inner, most))
             .map(|(_, flow)| flow);
         flows
-            .find(|flow| !flow.is_displaced && self.is_alive(flow, now))
+            .find(|flow| flow.is_displaced == is_displaced && self.is_alive(flow, now))
             .map(|flow| flow.outer)
     }
 

@@ -116,6 +116,9 @@ pub struct Behaviour {
     /// Whether the router accepts unsolicited datagrams for itself, which then occupy the port of
     /// their flow.
     pub accepts_unsolicited: bool,
+    /// Whether later flows of a socket get the port to which such a datagram has displaced one of
+    /// them. Linux does that, because it reuses the latest mapping.
+    pub reuses_displaced: bool,
     /// Whether machines behind it can reach each other through its outer address.
     pub hairpins: bool,
     /// Lifetime of a flow with traffic in only one direction.
@@ -129,6 +132,7 @@ impl From<Kind> for Behaviour {
         Self {
             profile: kind.profile(),
             accepts_unsolicited: kind == Kind::LinuxOpenInput,
+            reuses_displaced: false,
             hairpins: false,
             unreplied_lifetime: UNREPLIED_LIFETIME,
             replied_lifetime: REPLIED_LIFETIME,

@@ -64,7 +64,6 @@ impl Meetings {
             let params = MeetingParams {
                 ours,
                 theirs,
-                is_first: context.own < node,
                 transaction: self.token.transaction(context.random),
                 seed: context.random.u64(),
             };
