@@ -96,6 +96,8 @@ pub(crate) const SLOT_LOOKUP_RETRY: Duration = Duration::from_millis(500);
 pub(crate) const SLOT_LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(20 * 60);
 /// A written value also goes to the nodes that are found within this time.
 pub(crate) const SLOT_WRITE_TIME: Duration = Duration::from_secs(15);
+/// Time after which nodes delete an item, as BEP 44 allows.
+pub(crate) const ITEM_LIFE: Duration = Duration::from_secs(2 * 60 * 60);
 /// Age up to which a write token is used. BEP 5 suggests a new secret every five minutes.
 pub(crate) const TOKEN_LIFE: Duration = Duration::from_secs(4 * 60);
 /// Nodes of a slot that must report the same address for a writer, so that one liar is not enough.

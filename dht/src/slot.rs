@@ -17,7 +17,7 @@ use ed25519_dalek::SigningKey;
 
 use crate::krpc::{Query, Response};
 use crate::limits::{
-    LIGHT_PARALLEL, SLOT_FAILURES_MAX, SLOT_FIRST_PARALLEL, SLOT_LOOKUP_PAUSE,
+    ITEM_LIFE, LIGHT_PARALLEL, SLOT_FAILURES_MAX, SLOT_FIRST_PARALLEL, SLOT_LOOKUP_PAUSE,
     SLOT_LOOKUP_PAUSE_MAX, SLOT_LOOKUP_RETRY, SLOT_POLLED, SLOT_ROUND_MIN, SLOT_WRITE_TIME,
     TOKEN_LIFE,
 };
@@ -40,8 +40,9 @@ pub(crate) struct Slot {
     interval: Duration,
     last_poll: Instant,
     polls: usize,
-    /// The highest sequence that we have read or written.
+    /// The highest sequence that we have read or written, and when the nodes delete its item.
     sequence: Option<i64>,
+    expiry: Instant,
     write: Option<Write>,
 }
 
@@ -81,6 +82,7 @@ impl Slot {
             last_poll: now,
             polls: 0,
             sequence: None,
+            expiry: now,
             write: None,
         }
     }
@@ -126,7 +128,7 @@ impl Slot {
             && Some(item.sequence) > self.sequence
             && item.is_valid_at(self.target)
         {
-            self.sequence = Some(item.sequence);
+            (self.sequence, self.expiry) = (Some(item.sequence), context.now + ITEM_LIFE);
             // The replicas would reject our item now.
             self.write.take_if(|write| write.item.is_some());
             context.emit(Event::Item(item.clone()));
@@ -198,6 +200,7 @@ impl Slot {
             }
             if !std::mem::replace(&mut replica.has_value, true) {
                 let item = write.item.get_or_insert_with(|| {
+                    self.expiry = context.now + ITEM_LIFE;
                     let next = self.sequence.map_or(0, |last| last.saturating_add(1));
                     let sequence = *self.sequence.insert(next.max(write.sequence_min));
                     Item::sign(&self.key, b"", sequence, write.value.clone()).into()
@@ -239,6 +242,8 @@ impl Task for Slot {
     }
 
     fn advance(&mut self, context: &mut Context) -> Option<Event> {
+        // Later writers cannot know that sequence, which may come from a fast clock.
+        self.sequence.take_if(|_| context.now >= self.expiry);
         self.find_replicas(context);
         self.store(context);
 

@@ -59,6 +59,11 @@ impl Peer {
         last.filter(|it| self.is_missing() && now < it.began + MEETING_MEMORY)
     }
 
+    /// Whether that meeting has failed because of the two NATs.
+    pub(crate) fn is_behind_hopeless_nats(&self, now: Instant) -> bool {
+        self.meeting(now).is_some_and(|it| it.was_hopeless)
+    }
+
     /// Whether knocks would find it, if UDP works in our network.
     pub(crate) fn is_left_to_knocks(&self, now: Instant) -> bool {
         self.is_absent(now)

@@ -104,6 +104,7 @@ pub(super) async fn enrol(
     } else {
         JOINER_DHT_AFTER
     };
+    let has_dht = dht.is_some();
     let mut rendezvous = Rendezvous::new(udp, dht, clock::now() + dht_after);
     let mut lookups = names::resolve(&invite);
 
@@ -159,7 +160,9 @@ pub(super) async fn enrol(
                 steps.repeat(&Progress::Prompt(prompter.instruction(&prompt)))
             }
             JoinOutput::Renewed(_) => bail!(JoinError::Unusable),
-            JoinOutput::Failed(error) => return Err(explain(error, &joiner, &tcp, is_login)),
+            JoinOutput::Failed(error) => {
+                return Err(explain(error, &joiner, &tcp, is_login, has_dht));
+            }
             JoinOutput::Wait(until) => {
                 // TCP and the DHT start only while the issuer has not answered.
                 if joiner.is_searching() {
@@ -188,7 +191,13 @@ pub(super) async fn enrol(
 }
 
 /// The error of a failed enrolment. For silence, it names the likeliest cause.
-fn explain(error: JoinError, joiner: &Joiner, tcp: &Tcp, is_login: bool) -> anyhow::Error {
+fn explain(
+    error: JoinError,
+    joiner: &Joiner,
+    tcp: &Tcp,
+    is_login: bool,
+    has_dht: bool,
+) -> anyhow::Error {
     let addresses = Vec::from_iter(joiner.addresses().iter().map(Candidate::socket_address));
     match error {
         JoinError::NoPath | JoinError::HardNats => silence::explain_punch(error).into(),
@@ -196,7 +205,7 @@ fn explain(error: JoinError, joiner: &Joiner, tcp: &Tcp, is_login: bool) -> anyh
             silence::explain_login(&tcp.findings())
         }
         JoinError::NoRendezvous => silence::explain_call(&tcp.findings()).into(),
-        JoinError::NoAnswer => silence::explain(&addresses, &tcp.findings()).into(),
+        JoinError::NoAnswer => silence::explain(&addresses, &tcp.findings(), has_dht).into(),
         JoinError::Refused(_)
         | JoinError::Unusable
         | JoinError::Login(_)

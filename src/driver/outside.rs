@@ -51,7 +51,8 @@ impl Driver {
     #[must_use]
     pub fn outside(&self) -> OutsideView {
         let view = self.node.status().netcheck(clock::now());
-        let can_meet = can_meet(self.discovery.dht_view(&self.node));
+        let can_meet = can_meet(self.discovery.dht_view(&self.node))
+            && !self.node.peering().has_called_in_vain(clock::now());
         let with_dht = |access| Outside { access, can_meet };
 
         let open = judge(&view, &self.surroundings(&view));

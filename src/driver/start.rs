@@ -536,6 +536,12 @@ async fn join(
     let identity = identity_of(directory)?;
 
     tracing::info!(network = %invite.network_name, "joining");
+    let expires_s = invite.expires_s;
+    // Nobody listens for the calls of an expired invite.
+    let explain = |error: anyhow::Error| match clock::unix_s().checked_sub(expires_s) {
+        Some(late_s) if error.is::<enrol::Unanswered>() => ExpiredInvite(late_s / 60).into(),
+        Some(_) | None => error,
+    };
     let Joined {
         network,
         contacts,
@@ -552,6 +558,7 @@ async fn join(
         on_progress,
     )
     .await
+    .map_err(explain)
     .context("cannot join")?;
 
     consent::check_beside(reached, others, |it| {

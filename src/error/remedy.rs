@@ -24,8 +24,8 @@ pub(super) fn find(error: &(dyn Error + 'static)) -> Option<String> {
         for_enrolment(refusal)
     } else if error.is::<ExpiredInvite>() {
         Some("create a new one with `hopmesh invite`, or set the clock".to_owned())
-    } else if error.is::<Unanswered>() {
-        Some("`hopmesh status` on the inviting machine shows what to do there".to_owned())
+    } else if let Some(Unanswered { remedy, .. }) = error.downcast_ref() {
+        Some((*remedy).to_owned())
     } else {
         for_store(error.downcast_ref()?)
     }

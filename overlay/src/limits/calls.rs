@@ -33,7 +33,7 @@ pub const CALL_PAUSES: [Duration; 3] = [
 pub const CALLS_MAX: usize = 3;
 /// A call that we find as we begin to listen has waited in the DHT, unless its date is within this
 /// many seconds of ours. A caller with a wrong clock is heard when it repeats the call.
-pub const CALL_AGE_MAX_S: u64 = 120;
+pub const CALL_AGE_MAX_S: u64 = 20;
 /// Keys that are tried on one call. Each of a peer takes an X25519 operation, so 5 ms in all.
 pub const CALL_KEYS_MAX: usize = 100;
 /// Slots of absent issuers at which a member listens.

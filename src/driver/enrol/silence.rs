@@ -9,8 +9,12 @@ use wire::address::{BlockSize, is_internet};
 
 /// No member has answered.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct Unanswered(String);
+#[error("{cause}")]
+pub(crate) struct Unanswered {
+    cause: String,
+    /// A clause that can follow the cause.
+    pub(crate) remedy: &'static str,
+}
 
 /// The result of the attempts over TCP.
 #[derive(Debug, Default)]
@@ -24,29 +28,39 @@ pub(super) struct Streams {
 }
 
 /// Explains the silence at these addresses.
-pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams) -> Unanswered {
+pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams, has_dht: bool) -> Unanswered {
     let source_for = |remote: SocketAddr| source_towards(remote.ip());
-    Unanswered(describe(addresses, streams, source_for))
+    Unanswered {
+        cause: describe(addresses, streams, source_for),
+        remedy: if has_dht {
+            "`hopmesh status` on the inviting machine shows what to do there"
+        } else {
+            "set `dht.enabled`, or see what `hopmesh status` on the inviting machine says"
+        },
+    }
 }
 
 /// Explains why a call through the DHT had no answer. UDP leaves this network, so the cause is
 /// probably at the other end.
 pub(super) fn explain_call(streams: &Streams) -> Unanswered {
     let failure = streams.failure.as_ref().map(|it| format!(" ({it})"));
-    Unanswered(format!(
-        "no answer, not even through the DHT{}: check that the inviting machine is running and \
-         online, and that the invite is still open. Without an open port, that machine needs the \
-         DHT too, and a later version than 0.3",
-        failure.unwrap_or_default()
-    ))
+    Unanswered {
+        cause: format!(
+            "no answer, not even through the DHT{}. Either the invite was used or cancelled, or the \
+             inviting machine is off, does not use the DHT, or has version 0.3",
+            failure.unwrap_or_default()
+        ),
+        remedy: "run `hopmesh invite list` and `hopmesh status` there",
+    }
 }
 
 /// Adds the remedy to the error of a hole punch.
 pub(super) fn explain_punch(error: JoinError) -> Unanswered {
-    Unanswered(format!(
-        "{error}. Any one of these helps: join from another network, enable IPv6 on both sides, or \
-         add a machine with a public address first"
-    ))
+    Unanswered {
+        cause: error.to_string(),
+        remedy: "join from another network, enable IPv6 on both sides, or add a machine with a \
+                 public address first",
+    }
 }
 
 /// Explains the silence during a login. Any member may answer its link.

@@ -1,8 +1,11 @@
 //! Two machines meet through a DHT that is as bad as the public one may be. `cargo xtask bench
 //! meeting` runs the same cases with many more seeds.
 
+use overlay::PeerState;
 use sim::meeting::{Access, CASES, Pair, percentile};
-use sim::{Realm, any_member};
+use sim::nat::Kind;
+use sim::{Realm, World, any_member};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 #[test]
@@ -22,6 +25,43 @@ fn every_situation_ends_well_within_its_longer_target() {
 fn listening_for_an_absent_peer_takes_less_than_25_megabytes_a_day() {
     let bytes = Pair::new(0).traffic_of_a_lonely_day().unwrap();
     assert!((5_000_000..25_000_000).contains(&bytes), "{bytes}");
+}
+
+#[test]
+fn members_behind_firewalls_do_not_rely_on_each_other_to_be_found() {
+    let mut pair = Pair::new(0);
+    pair.found(Access::Ordinary).unwrap();
+    pair.enrol_at_home().unwrap();
+    let servers = [12, 13].map(|first| {
+        let address = SocketAddr::from(([first, 0, 0, 1], 41820));
+        let world = &mut pair.world;
+        let realm = world.add_router(Kind::Firewall, Realm::INTERNET, address.ip());
+        let server =
+            world.add_machine_in(realm, format!("s{first}").parse().unwrap(), vec![address]);
+        let invite = world.invite(Pair::HOME, &any_member()).unwrap();
+        world.join(server, &invite);
+        world.run_for(Duration::from_secs(120)).unwrap();
+        server
+    });
+    pair.world.kill(Pair::HOME);
+    pair.world.suspend(Pair::LAPTOP);
+    pair.world.run_for(Duration::from_secs(3600)).unwrap();
+
+    pair.move_laptop(Access::Hard);
+    pair.world.resume(Pair::LAPTOP);
+    let is_back = |world: &World| {
+        let peers = world.view(servers[0]).unwrap().peers;
+        peers
+            .iter()
+            .filter(|it| it.state == PeerState::Connected)
+            .count()
+            == 2
+    };
+    assert!(
+        pair.world
+            .run_until(Duration::from_secs(60), is_back)
+            .unwrap()
+    );
 }
 
 /// The home's traffic with the DHT in ten minutes, once it has settled.

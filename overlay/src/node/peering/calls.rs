@@ -187,9 +187,10 @@ impl Calls {
             address.is_none_or(|it| !situation.reachability.is_neighbour(it.ip()))
         };
         let peers = &context.transport.peers;
+        let may_move_unnoticed = situation.reachability.profile.translates && !is_metered;
         let awaits_peer = is_on_its_own
             && (peers.missing().any(is_expected)
-                || (!is_metered && peers.connected().any(is_distant)));
+                || (may_move_unnoticed && peers.connected().any(is_distant)));
         let awaits_joiner =
             situation.awaits_link || !membership.open_invites(context.system_s).is_empty();
 
@@ -224,10 +225,14 @@ impl Calls {
 }
 
 /// Whether others find us without a call: they can dial us, or a member that we are connected to.
+/// A public address may be behind a firewall, so a node with one relies only on anchors.
 fn is_introduced(situation: Situation<'_>, context: &Context<'_>) -> bool {
-    let mut connected = context.transport.peers.connected();
-    situation.reachability.is_anchor
-        || connected.any(|peer| situation.topology.may_be_dialled(&peer.node))
+    let (own, topology) = (situation.reachability, situation.topology);
+    let introduces = |peer: &Peer| {
+        topology.is_anchor(&peer.node)
+            || (own.profile.translates && topology.may_be_dialled(&peer.node))
+    };
+    own.is_anchor || context.transport.peers.connected().any(introduces)
 }
 
 /// The key of calls between us and a peer. No other member knows it, and it outlasts every network

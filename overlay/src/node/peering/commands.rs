@@ -410,6 +410,13 @@ impl PeeringQueries<'_> {
         self.node.transport.peers.is_alone()
     }
 
+    /// Whether a missing peer has answered through the DHT, and the two NATs prevent a meeting.
+    #[must_use]
+    pub fn has_called_in_vain(self, now: Instant) -> bool {
+        let mut missing = self.node.transport.peers.missing();
+        missing.any(|peer| peer.is_behind_hopeless_nats(now))
+    }
+
     /// Whether this machine does without the DHT: it is on a metered link, peers find it
     /// through the member that it is connected to, and it expects no joiner.
     #[must_use]

@@ -80,7 +80,7 @@ impl StatusQueries<'_> {
     /// unless this machine is a server that waits for them.
     fn silence(self, now: Instant) -> Option<Problem> {
         let missing = self.node.transport.peers.missing();
-        let cut_off = missing.filter(|peer| peer.meeting(now).is_some_and(|it| it.was_hopeless));
+        let cut_off = missing.filter(|peer| peer.is_behind_hopeless_nats(now));
         let machines: Vec<String> = cut_off.map(|peer| self.name(peer)).collect();
         if !machines.is_empty() {
             return Some(Problem::HardNats { machines });
