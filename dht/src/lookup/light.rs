@@ -10,6 +10,7 @@
 //! 3. When nothing is left to query, the closest nodes get the operation's own query. The search
 //!    itself uses `get_peers`, because many nodes ignore BEP 44.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 
@@ -89,8 +90,8 @@ impl Light {
 
     /// Queries a node whose position is not known, unless this lookup has met it before.
     pub(super) fn add_root(&mut self, root: SocketAddrV4, context: &mut Context) {
-        if !self.nodes.contains_key(&root) {
-            self.nodes.insert(root, Node::new(0, (u64::MAX, root)));
+        if let Entry::Vacant(entry) = self.nodes.entry(root) {
+            entry.insert(Node::new(0, (u64::MAX, root)));
             self.search(root, context);
         }
     }

@@ -59,7 +59,9 @@ fn following_the_verdict_makes_a_server_behind_a_nat_reachable() {
 
     laptop.join(&nas.invite(&[]));
     assert_eq!(await_verdict(&nas, "dialled")["verdict"], "reachable");
-    await_verdict(&laptop, "maybe-punched");
+    // The laptop learns of the open port only if a dial-back has tested it.
+    let code = laptop.status()["outside"]["code"].take();
+    assert!(code == "maybe-punched" || code == "connected", "{code}");
 
     // To the server, a laptop without a network looks like one that sleeps.
     cafe.unplug();

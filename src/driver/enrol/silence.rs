@@ -35,7 +35,7 @@ pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams, has_dht: bool
         remedy: if has_dht {
             "`hopmesh status` on the inviting machine shows what to do there"
         } else {
-            "set `dht.enabled`, or see what `hopmesh status` on the inviting machine says"
+            "set `dht.enabled`, or run `hopmesh status` on the inviting machine"
         },
     }
 }

@@ -195,9 +195,10 @@ impl Pair {
 
     /// Puts a machine behind new routers. Returns its segment, and the one behind the outermost.
     fn connect(&mut self, machine: usize, access: Access) -> (Realm, Realm) {
-        let kind = match access {
-            Access::Ordinary if self.random.per_mille(100) => Kind::LinuxOpenInput,
-            _ => *self.random.one_of(access.kinds()),
+        let kind = if access == Access::Ordinary && self.random.per_mille(100) {
+            Kind::LinuxOpenInput
+        } else {
+            *self.random.one_of(access.kinds())
         };
         let wan = self.public_address();
         let behaviour = Behaviour {

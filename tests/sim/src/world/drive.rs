@@ -6,8 +6,8 @@ use crate::machine::{MachineState, Write};
 use overlay::Remote;
 use overlay::fastpath::{self, Deliveries, Inbound, Outbound, SegmentBatch};
 use overlay::state::{Network, StateFile};
-use overlay::{JoinOutput, Output};
-use std::time::Duration;
+use overlay::{JoinOutput, Output, WaitReason};
+use std::time::{Duration, Instant};
 use wire::offload::Offload;
 
 /// Longest datagram that a machine can send in one piece, in bytes: Ethernet's MTU minus the
@@ -260,17 +260,22 @@ impl World {
             }
             Output::Wait(deadline, reason) => {
                 let deadline = up.shaper.deadline().map_or(deadline, |at| at.min(deadline));
-                let Some(deadline) = self.run_dht(machine, deadline) else {
-                    return true;
-                };
-                self.trace
-                    .note(self.at, machine, &format!("waits for {reason:?}"), &[]);
-                self.deadline(machine, deadline);
-                self.check_machine(machine);
-                self.audit(machine);
-                return false;
+                return !self.wait(machine, deadline, reason);
             }
         }
+        true
+    }
+
+    /// Lets a Node wait. Returns false if the DHT has an event for it first.
+    fn wait(&mut self, machine: usize, deadline: Instant, reason: WaitReason) -> bool {
+        let Some(deadline) = self.run_dht(machine, deadline) else {
+            return false;
+        };
+        self.trace
+            .note(self.at, machine, &format!("waits for {reason:?}"), &[]);
+        self.deadline(machine, deadline);
+        self.check_machine(machine);
+        self.audit(machine);
         true
     }
 
