@@ -345,7 +345,7 @@ fn receivers_include_every_machine_that_a_datagram_may_reach() {
     );
     assert_eq!(
         receivers(&mut place, address([198, 19, 0, 8], 1)),
-        None,
-        "an unknown address must be unreachable"
+        Some(vec![]),
+        "an unknown address must have no receivers"
     );
 }

@@ -403,7 +403,9 @@ fn a_terminal_shows_a_qr_code_that_fits_its_width() {
         )
         .ok();
     eprintln!("{text}");
-    let code: Vec<_> = text.lines().filter(|line| line.starts_with('█')).collect();
+    // Escape sequences around each row set its colours.
+    let rows = text.lines().filter_map(|line| line.get(line.find('█')?..));
+    let code: Vec<_> = rows.filter_map(|row| row.split('\x1b').next()).collect();
     assert!(code.len() > 20 && code.iter().all(|line| line.chars().count() <= 80));
     assert!(text.contains("hopmesh open hopshare1"));
 }
