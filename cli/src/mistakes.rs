@@ -19,7 +19,7 @@ const SYNONYMS: [(&str, &[&str]); 6] = [
     ("revoke", &["remove", "rm", "delete"]),
 ];
 
-/// What to do instead of the options that `tailscale up` has.
+/// Options of `tailscale up`, each with its replacement here.
 const OPTIONS_OF_UP: [(&[&str], &str); 6] = [
     (
         &["--authkey", "--auth-key", "--login-server"],

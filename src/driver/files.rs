@@ -21,7 +21,7 @@ pub(super) struct StateFiles {
     behind: Option<String>,
     /// The guests' last known addresses, as last saved.
     guest_places: Vec<GuestEndpoint>,
-    /// What the guests' configurations contain.
+    /// The endpoints and the tunnel mode in each guest's configuration.
     guest_codes: Vec<GuestCode>,
     /// The saved users of the published ports.
     port_owners: SavedOwners,

@@ -25,13 +25,13 @@ pub struct GuestEndpoints {
     pub router: Option<Ipv4Addr>,
     /// Further addresses, of which nothing is known.
     pub others: Vec<SocketAddr>,
-    /// What is known about this machine's port.
+    /// The evidence that this machine's port is open or closed.
     pub access: OutsideAccess,
     /// The commands that open the firewall, if it drops the packets of guests.
     pub firewall_commands: Option<Vec<String>>,
 }
 
-/// What was printed in a guest's configuration.
+/// The endpoints and the tunnel mode in a guest's printed configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct GuestCode {
     #[n(0)]

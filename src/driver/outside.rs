@@ -68,7 +68,7 @@ impl Driver {
         }
     }
 
-    /// What is known about this very machine's port, which its guests must dial.
+    /// The evidence on this machine's own port, which its guests must dial.
     pub(super) fn own_access(&self, view: &Netcheck) -> OutsideAccess {
         judge_port(view, &self.surroundings(view))
     }

@@ -50,7 +50,7 @@ const DHT_CONTACTS_MAX: usize = 8;
 /// The guests' last known addresses.
 const PLACES: StateFile = StateFile::rebuildable("places");
 
-/// What the guests' configurations contain, without their keys.
+/// The endpoints and tunnel modes of the guests' configurations, without private keys.
 const GUEST_CODES: StateFile = StateFile::precious("guest-codes");
 
 /// The network's name on the other members, if this machine has joined under another one.
@@ -452,12 +452,12 @@ pub(super) fn save_places(
     directory.write_or_defer(PLACES, &wire::cbor::encode(places))
 }
 
-/// What the guests' configurations contain. Empty if the file is missing or damaged.
+/// The guests' endpoints and tunnel modes. Empty if the file is missing or damaged.
 pub(super) fn load_guest_codes(directory: &StateDirectory) -> Vec<GuestCode> {
     load_or_default(directory, GUEST_CODES)
 }
 
-/// Saves what the guests' configurations contain.
+/// Saves the guests' endpoints and tunnel modes.
 pub(super) fn save_guest_codes(
     directory: &StateDirectory,
     codes: &Vec<GuestCode>,

@@ -80,7 +80,8 @@ pub const ABSENT_DIAL_EVERY: usize = 17;
 /// Searches in the DHT become rare after this many, about 40 minutes. A peer that returns calls us.
 pub const FREQUENT_SEARCHES: usize = 12;
 /// From then on, or while another member searches for an absent peer, one of this many searches takes
-/// place: one in 95 minutes, so records do not expire in between. It is a prime, so that these lookups use all secrets in turn.
+/// place: one in 95 minutes, so records do not expire in between. It is a prime, so that these
+/// lookups use all secrets in turn.
 pub const ABSENT_LOOKUP_EVERY: usize = 19;
 /// Pause between requests for a circuit to an absent peer, while no link of any node changes. A peer
 /// that returns changes some, and also requests a circuit itself.

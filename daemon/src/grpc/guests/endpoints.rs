@@ -82,7 +82,7 @@ fn warning(own: &GuestEndpoints, guest: &str) -> Option<Warning> {
 }
 
 /// Completes the reply for a guest of another host, from the `offered` endpoints of that host.
-/// Nobody here can test its router for NAT loopback.
+/// This machine cannot test that host's router for NAT loopback.
 pub(super) fn set_offered(
     reply: &mut api::AddGuestReply,
     offered: Vec<HostPort>,

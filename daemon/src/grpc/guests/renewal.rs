@@ -1,5 +1,6 @@
-//! Gives a guest a new configuration. Nobody keeps its private key, so it gets a new one. To the
-//! ledger and the policy, that is a new device, which must get the user or the tags of the old one.
+//! Gives a guest a new configuration. The host does not store its private key, so it gets a new key
+//! pair. To the ledger and the policy, that is a new device, which must get the user or the tags of
+//! the old one.
 
 use hopmesh::engine::Driver;
 use overlay::{CommandError, WhoIs};
@@ -12,7 +13,7 @@ use super::{added, check_tunnel, parse_endpoint, parse_key};
 use crate::control_thread::ControlThread;
 use crate::grpc::convert::{parse_node, status};
 
-/// What a guest keeps.
+/// The properties that a guest keeps with its new key.
 struct Former {
     name: Name,
     user: Option<Name>,

@@ -54,7 +54,7 @@ struct Called {
     is_used: bool,
 }
 
-/// What the other components of peering know about this node.
+/// This node's reachability and DHT state, on which listening and calling depend.
 #[derive(Clone, Copy)]
 pub(super) struct Situation<'a> {
     pub(super) reachability: &'a Reachability,
