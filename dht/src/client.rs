@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
 use std::time::Instant;
 
-use rand_chacha::rand_core::Rng;
-
-use crate::collect::{Peers, Refresh, Versions};
+use crate::collect::{Peers, Versions};
 use crate::mailbox::{self, Watch};
 use crate::node::admit;
 use crate::rpc::{Context, Reply, Rpc, Task};
@@ -118,13 +116,6 @@ impl Client {
     #[must_use]
     pub fn reflexive(&self) -> Option<SocketAddrV4> {
         self.rpc.table.reflexive
-    }
-
-    /// Checks which of the [known nodes](Client::nodes) still answer, and looks for further ones.
-    pub fn refresh(&mut self) -> Operation {
-        let mut target = Id([0; 20]);
-        self.rpc.random.fill_bytes(&mut target.0);
-        self.start(Refresh::new(target, self.nodes()))
     }
 
     /// Reads an item. Yields [`Event::Item`] for each higher sequence.

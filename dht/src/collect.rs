@@ -1,5 +1,5 @@
-//! Lookups that collect what all responses contain: the versions of an item, the peers of an
-//! infohash, or just nodes.
+//! Lookups that collect what all responses contain: the versions of an item, or the peers of an
+//! infohash.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
@@ -90,36 +90,6 @@ impl Task for Peers {
 
     fn advance(&mut self, context: &mut Context) -> Option<Event> {
         self.lookup.start(context);
-        self.lookup.is_done().then_some(Event::Done { stored: 0 })
-    }
-}
-
-/// Queries the known nodes, so that dead ones leave the table, and looks up a target to meet new
-/// ones.
-pub(crate) struct Refresh {
-    lookup: Lookup,
-    unchecked: Vec<SocketAddrV4>,
-}
-
-impl Refresh {
-    pub(crate) fn new(target: Id, known: Vec<SocketAddrV4>) -> Self {
-        Self {
-            lookup: Lookup::new(Query::Peers(target)),
-            unchecked: known,
-        }
-    }
-}
-
-impl Task for Refresh {
-    fn handle_reply(&mut self, reply: &Reply, context: &mut Context) {
-        self.lookup.handle_reply(reply, context);
-    }
-
-    fn advance(&mut self, context: &mut Context) -> Option<Event> {
-        self.lookup.start(context);
-        for node in self.unchecked.drain(..) {
-            self.lookup.send(node, context);
-        }
         self.lookup.is_done().then_some(Event::Done { stored: 0 })
     }
 }

@@ -50,15 +50,6 @@ impl Lookup {
         }
     }
 
-    /// Queries a node, unless this lookup has done so before.
-    pub(crate) fn send(&mut self, node: SocketAddrV4, context: &mut Context) {
-        match self {
-            Self::Waiting(_) => {}
-            Self::Thorough(lookup) => lookup.send(node, context),
-            Self::Light(lookup) => lookup.add_root(node, context),
-        }
-    }
-
     /// The replicas that are new since the last call, at most one per subnet, with their write
     /// tokens.
     pub(crate) fn take_replicas(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {

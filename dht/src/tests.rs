@@ -4,6 +4,7 @@ mod directory;
 mod light;
 mod network;
 mod node;
+mod slot;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;

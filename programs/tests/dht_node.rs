@@ -10,7 +10,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use dht::{Client, Effort, Event, Item, Output};
+use dht::{Client, Effort, Event, Id, Item, Output};
 use ed25519_dalek::SigningKey;
 use rustix::process::{Pid, Signal, kill_process};
 use wire::bencode::Value;
@@ -96,7 +96,7 @@ impl Member {
         let deadline = Instant::now() + PATIENCE;
         while self.client.nodes().len() < count {
             assert!(Instant::now() < deadline, "the nodes must find each other");
-            self.client.refresh();
+            self.client.get_peers(Id([0; 20]));
             self.finish();
         }
     }

@@ -193,7 +193,7 @@ impl Disjoint {
     }
 
     /// Queries a node, unless this lookup has done so before.
-    pub(crate) fn send(&mut self, node: SocketAddrV4, context: &mut Context) {
+    fn send(&mut self, node: SocketAddrV4, context: &mut Context) {
         self.nodes.entry(node).or_insert_with(|| {
             context.send(node, self.query.clone());
             Progress::Queried

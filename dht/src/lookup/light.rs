@@ -89,7 +89,7 @@ impl Light {
     }
 
     /// Queries a node whose position is not known, unless this lookup has met it before.
-    pub(super) fn add_root(&mut self, root: SocketAddrV4, context: &mut Context) {
+    fn add_root(&mut self, root: SocketAddrV4, context: &mut Context) {
         if let Entry::Vacant(entry) = self.nodes.entry(root) {
             entry.insert(Node::new(0, (u64::MAX, root)));
             self.search(root, context);

@@ -4,13 +4,14 @@ use std::net::SocketAddrV4;
 
 use super::network::Network;
 use super::{SECOND, key};
-use crate::{Client, Effort, Event, Id, Item};
+use crate::ping::Ping;
+use crate::{Effort, Event, Id, Item};
 
 /// Adds a light client, and lets it meet some nodes.
-fn light_host(network: &mut Network) -> SocketAddrV4 {
+pub(super) fn light_host(network: &mut Network) -> SocketAddrV4 {
     let host = network.host();
     network.client(host).rpc.effort = Effort::Light;
-    network.finish(host, Client::refresh);
+    network.finish(host, |client| client.get_peers(Id([0; 20])));
     host
 }
 
@@ -71,13 +72,13 @@ fn an_announced_port_is_reported_once() {
 }
 
 #[test]
-fn a_refresh_forgets_all_dead_nodes() {
+fn a_ping_without_any_answer_forgets_all_nodes() {
     let mut network = Network::new(11, 200, 0);
     let host = light_host(&mut network);
     assert!(network.client(host).nodes().len() > 10);
 
     network.run_for(5 * SECOND);
     network.kill(100);
-    network.finish(host, Client::refresh);
+    network.finish(host, |client| client.start(Ping::default()));
     assert_eq!(network.client(host).nodes(), []);
 }

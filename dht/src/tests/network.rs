@@ -78,6 +78,11 @@ impl Network {
             .retain(|_, _| self.random.next_u32() % 100 >= percent);
     }
 
+    /// Lets all stored items expire.
+    pub(super) fn delete_items(&mut self) {
+        self.nodes.values_mut().for_each(|node| node.items.clear());
+    }
+
     /// Adds a client that knows nothing but its bootstrap nodes.
     pub(super) fn host(&mut self) -> SocketAddrV4 {
         let mut client = Client::new(std::array::from_fn(|_| self.random.next_u32() as u8));

@@ -19,7 +19,7 @@ pub(super) struct Node {
     own: Contact,
     is_libtorrent: bool,
     table: Vec<Contact>,
-    items: BTreeMap<Id, Item>,
+    pub(super) items: BTreeMap<Id, Item>,
     peers: BTreeMap<Id, BTreeMap<Vec<u8>, SocketAddrV4>>,
     queries: BTreeMap<SocketAddrV4, Vec<Instant>>,
 }
