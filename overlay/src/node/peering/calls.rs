@@ -219,6 +219,11 @@ impl Calls {
         slots.into_iter().map(with_interval).collect()
     }
 
+    /// Our running call to this peer, while it has no answer.
+    pub(crate) fn unanswered(&self, node: &NodeId) -> Option<&Caller> {
+        self.callers.get(node).filter(|it| !it.is_answered())
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.next.into_iter().chain(self.meetings.deadline()).min()
     }

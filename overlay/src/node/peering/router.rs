@@ -61,6 +61,10 @@ impl Peering {
         self.prober.reachability()
     }
 
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
     /// Our fitness as a lighthouse, and the lighthouses that ignore us.
     pub(crate) fn candidacy(&self, drops: &Drops) -> Candidacy {
         let reachability = self.reachability();

@@ -9,6 +9,7 @@ mod advice;
 pub use advice::describe_nat;
 
 use super::PeerView;
+use crate::call::Caller;
 use crate::limits::STREAM_PORT;
 use crate::node::LastMeeting;
 use crate::node::StatusQueries;
@@ -476,7 +477,9 @@ impl StatusQueries<'_> {
         // List what we have tried, and when we try again.
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
-        attempts.extend(meeting.map(|meeting| call_attempt(meeting, now)));
+        let call = self.node.peering.calls().unanswered(node);
+        attempts.extend(call.map(|call| call_attempt(call, now)));
+        attempts.extend(meeting.map(|meeting| meeting_attempt(meeting, now)));
         let escalation = peer.map(|peer| &peer.punching.escalation);
         attempts.extend(
             escalation
@@ -607,8 +610,19 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
     (attempts, Some(next.saturating_duration_since(now)))
 }
 
+fn call_attempt(call: &Caller, now: Instant) -> WhyAttempt {
+    let took = now.saturating_duration_since(call.began());
+    WhyAttempt {
+        strategy: "call through the DHT".to_owned(),
+        probes: call.writes(),
+        took,
+        result: "no answer yet".to_owned(),
+        ago: took,
+    }
+}
+
 /// The hole punch after a call through the DHT.
-fn call_attempt(meeting: &LastMeeting, now: Instant) -> WhyAttempt {
+fn meeting_attempt(meeting: &LastMeeting, now: Instant) -> WhyAttempt {
     let punch = meeting.search.unwrap_or(nat::Strategy::Plain);
     WhyAttempt {
         strategy: format!("call through the DHT, then {punch}"),

@@ -160,6 +160,20 @@ fn a_joiner_says_how_far_it_has_got() {
 }
 
 #[test]
+fn why_lists_a_call_that_has_no_answer() {
+    let mut lab = Lab::with(&["b"]);
+    lab.machines[1].is_up = false;
+    lab.run(60 * SECOND);
+    enter_dht(&mut lab);
+    lab.run(20 * SECOND);
+
+    let why = lab.machines[0].node.status().why(&lab.id(1), lab.now);
+    let mut attempts = why.unwrap().attempts.into_iter();
+    let call = attempts.find(|it| it.strategy == "call through the DHT");
+    assert!(call.is_some_and(|it| it.probes > 1));
+}
+
+#[test]
 fn only_members_and_holders_of_open_invites_learn_our_addresses() {
     let mut lab = Lab::with(&["member", "former"]);
     enter_dht(&mut lab);
