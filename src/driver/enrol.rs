@@ -7,7 +7,7 @@ mod silence;
 mod tcp;
 
 pub(super) use rendezvous::DhtParams;
-pub(crate) use silence::Unanswered;
+pub(crate) use silence::{ExpiredInvite, Unanswered};
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -17,10 +17,9 @@ use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
 use overlay::state::{Contact, Network};
 use overlay::{Identity, JoinError, JoinOutput, Joiner, LoginMethod, Remote};
 use tokio::time::sleep_until;
-use wire::{Candidate, Invite, Name, StreamUrl};
+use wire::{Invite, Name, StreamUrl};
 
 use super::Prompter;
-use super::outputs::sockets;
 use super::progress::{Progress, Steps};
 use crate::stream::Proxy;
 use names::Lookups;
@@ -28,6 +27,7 @@ use platform::multicast::MulticastClient;
 use platform::udp::{Family, ReceiveBuffers, SocketId, TEST, Udp};
 use platform::{clock, entropy};
 use rendezvous::Rendezvous;
+use silence::Circumstances;
 use tcp::Tcp;
 
 /// Minimum sleep, so that a deadline that has just passed does not cause a busy loop.
@@ -65,16 +65,10 @@ pub(super) struct Joined {
 }
 
 /// Joins a network with an invite and reports progress. Fails if the issuer does not answer within
-/// 20 s, or within two minutes if the DHT answers. Tries TCP and the
-/// DHT if there is no answer over UDP for a while.
+/// 20 s, or within two minutes if the DHT answers. Tries TCP and the DHT if there is no answer over
+/// UDP for a while.
 pub(super) async fn enrol(
-    Transports {
-        udp,
-        lan,
-        tcp,
-        proxy,
-        dht,
-    }: Transports<'_>,
+    transports: Transports<'_>,
     invite: Invite,
     identity: Identity,
     name: Name,
@@ -82,169 +76,179 @@ pub(super) async fn enrol(
     login: Option<LoginMethod>,
     on_progress: impl FnMut(&Progress),
 ) -> Result<Joined> {
-    let has_only_dht = invite.addresses.is_empty() && invite.endpoints.is_empty() && lan.is_empty();
-    if has_only_dht && dht.is_none() {
-        bail!(
-            "the invite contains no address of the machine that created it: connect that machine \
-             to a network, and create a new invite there"
-        );
-    }
-
-    let mut buffers = ReceiveBuffers::new();
+    let expires_s = invite.expires_s;
     let mut steps = Steps::new(on_progress, clock::now());
-    let mut tcp = Tcp::new(
-        &invite,
-        proxy,
-        tcp.then(|| clock::now() + JOINER_STREAM_AFTER),
-    );
-
-    // The DHT is a fallback, unless there is no other way to find the issuer.
-    let dht_after = if has_only_dht {
-        Duration::ZERO
-    } else {
-        JOINER_DHT_AFTER
-    };
-    let has_dht = dht.is_some();
-    let mut rendezvous = Rendezvous::new(udp, dht, clock::now() + dht_after);
-    let mut lookups = names::resolve(&invite);
-
-    let mut joiner = Joiner::new(
-        invite,
-        identity,
-        name,
-        requires_name,
-        entropy::seed(),
-        clock::now(),
-    );
+    let mut io = Io::new(transports, &invite)?;
     let mut prompter = Prompter::new(login.as_ref()).await?;
-    let is_login = login.is_some();
+    let (seed, is_login) = (entropy::seed(), login.is_some());
+    let mut joiner = Joiner::new(invite, identity, name, requires_name, seed, clock::now());
     if let Some(method) = login {
         joiner.handle_login(method, clock::now());
     }
 
     loop {
+        steps.follow(&joiner, clock::now());
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
                 if let Some(address) = remote.address() {
                     steps.report(Progress::Asking(address));
-                    send(udp, remote, &bytes, None);
+                    send(io.udp, remote, &bytes, None);
                 } else {
-                    tcp.send(remote, bytes);
+                    io.tcp.send(remote, bytes);
                 }
             }
-            JoinOutput::Knock { remote, bytes, ttl } => send(udp, remote, &bytes, ttl),
-            JoinOutput::OpenSockets { first, count } => {
-                sockets(first, count).for_each(|socket| rendezvous.open_spare(socket));
-            }
-            JoinOutput::CloseSockets { first, count } => {
-                sockets(first, count).for_each(|socket| rendezvous.close_spare(socket));
-            }
-            JoinOutput::Dht(request) => rendezvous.ask(request),
+            JoinOutput::Knock { remote, bytes, ttl } => send(io.udp, remote, &bytes, ttl),
+            JoinOutput::OpenSockets { first, count } => io.rendezvous.open_spares(first, count),
+            JoinOutput::CloseSockets { first, count } => io.rendezvous.close_spares(first, count),
+            JoinOutput::Dht(request) => io.rendezvous.ask(request),
             JoinOutput::Group(bytes) => {
-                if lan.send(&bytes) > 0 {
+                if io.lan.send(&bytes) > 0 {
                     steps.report(Progress::LookingOnLan);
                 }
             }
             JoinOutput::Done(network, contacts) => {
-                rendezvous.keep(joiner.punched_path());
-                let by_tcp = tcp.has_answered();
-                return Ok(Joined {
-                    network: *network,
-                    contacts,
-                    punched_path: joiner.punched_path(),
-                    by_tcp,
-                    invite_urls: tcp.into_urls(),
-                });
+                return Ok(io.finish(*network, contacts, joiner.punched_path()));
             }
             JoinOutput::Prompt(prompt) => {
                 steps.repeat(&Progress::Prompt(prompter.instruction(&prompt)))
             }
             JoinOutput::Renewed(_) => bail!(JoinError::Unusable),
             JoinOutput::Failed(error) => {
-                return Err(explain(error, &joiner, &tcp, is_login, has_dht));
+                let circumstances = Circumstances {
+                    addresses: joiner.addresses(),
+                    streams: io.tcp.findings(),
+                    is_login,
+                    has_dht: io.rendezvous.is_enabled(),
+                    late_s: clock::unix_s().checked_sub(expires_s),
+                };
+                return Err(silence::explain(error, &circumstances));
             }
             JoinOutput::Wait(until) => {
-                // TCP and the DHT start only while the issuer has not answered.
-                if joiner.is_searching() {
-                    let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
-                    tcp.dial_if_due(joiner.addresses(), on_url, clock::now());
-                    rendezvous.begin_if_due(&mut joiner, clock::now());
-                }
-                if rendezvous.poll(&mut joiner) {
+                io.begin_fallbacks(&mut joiner, |url| {
+                    steps.report(Progress::Dialling(url.clone()))
+                });
+                if io.rendezvous.poll(&mut joiner) {
                     // The joiner has new outputs, and `until` is outdated.
                     continue;
                 }
-                steps.follow(&joiner, clock::now());
-
                 tokio::select! {
-                    waited = wait(&mut joiner, udp, lan, &mut tcp, &mut rendezvous, &mut lookups, until) => waited?,
+                    waited = io.wait(&mut joiner, until) => waited?,
                     code = prompter.next_code() => joiner.handle_grant(code?, clock::now()),
                 }
-                receive_udp(&mut joiner, udp, &mut rendezvous, &mut buffers);
-                receive_lan(&mut joiner, lan);
-
-                tcp.note_answer(joiner.answered_by());
-                steps.follow(&joiner, clock::now());
+                io.receive(&mut joiner);
             }
         }
     }
 }
 
-/// The error of a failed enrolment. For silence, it names the likeliest cause.
-fn explain(
-    error: JoinError,
-    joiner: &Joiner,
-    tcp: &Tcp,
-    is_login: bool,
-    has_dht: bool,
-) -> anyhow::Error {
-    let addresses = Vec::from_iter(joiner.addresses().iter().map(Candidate::socket_address));
-    match error {
-        JoinError::NoPath | JoinError::HardNats => silence::explain_punch(error).into(),
-        JoinError::NoAnswer | JoinError::NoRendezvous if is_login => {
-            silence::explain_login(&tcp.findings())
-        }
-        JoinError::NoRendezvous => silence::explain_call(&tcp.findings()).into(),
-        JoinError::NoAnswer => silence::explain(&addresses, &tcp.findings(), has_dht).into(),
-        JoinError::Refused(_)
-        | JoinError::Unusable
-        | JoinError::Login(_)
-        | JoinError::OtherLoginPage
-        | JoinError::ProofTooLong
-        | JoinError::LoginTimeout => error.into(),
-    }
+/// The transports of a running enrolment.
+struct Io<'a> {
+    udp: &'a Udp,
+    buffers: ReceiveBuffers,
+    lan: &'a MulticastClient,
+    tcp: Tcp,
+    rendezvous: Rendezvous<'a>,
+    lookups: Lookups,
 }
 
-/// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the
-/// joiner, or something is due.
-async fn wait(
-    joiner: &mut Joiner,
-    udp: &Udp,
-    lan: &MulticastClient,
-    tcp: &mut Tcp,
-    rendezvous: &mut Rendezvous<'_>,
-    lookups: &mut Lookups,
-    mut deadline: Instant,
-) -> io::Result<()> {
-    let now = clock::now();
-    deadline = rendezvous
-        .deadline(joiner)
-        .map_or(deadline, |it| it.min(deadline));
-    if joiner.is_searching() {
-        let lan_at = (!lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
-        deadline = [tcp.dial_at(), lan_at]
-            .into_iter()
-            .flatten()
-            .fold(deadline, Ord::min);
+impl<'a> Io<'a> {
+    fn new(transports: Transports<'a>, invite: &Invite) -> Result<Self> {
+        let (udp, lan, now) = (transports.udp, transports.lan, clock::now());
+        let has_only_dht =
+            invite.addresses.is_empty() && invite.endpoints.is_empty() && lan.is_empty();
+        if has_only_dht && transports.dht.is_none() {
+            bail!(
+                "the invite contains no address of the machine that created it: connect that \
+                 machine to a network, and create a new invite there"
+            );
+        }
+
+        // The DHT is a fallback, unless there is no other way to find the issuer.
+        let dht_at = if has_only_dht {
+            now
+        } else {
+            now + JOINER_DHT_AFTER
+        };
+        let tcp_at = transports.tcp.then(|| now + JOINER_STREAM_AFTER);
+        Ok(Self {
+            udp,
+            buffers: ReceiveBuffers::new(),
+            lan,
+            tcp: Tcp::new(invite, transports.proxy, tcp_at),
+            rendezvous: Rendezvous::new(udp, transports.dht, dht_at),
+            lookups: names::resolve(invite),
+        })
     }
-    tokio::select! {
-        readable = udp.readable() => readable?,
-        event = tcp.next_event() => Tcp::handle_event(event, joiner),
-        Some(Ok(found)) = lookups.join_next() => joiner.handle_resolved(found, clock::now()),
-        () = rendezvous.resolve() => {}
-        () = sleep_until(deadline.max(now + SLEEP_MIN).into()) => {}
+
+    /// Starts TCP and the DHT when they are due, unless the issuer has answered.
+    fn begin_fallbacks(&mut self, joiner: &mut Joiner, on_url: impl FnMut(&StreamUrl)) {
+        if joiner.is_searching() {
+            self.tcp
+                .dial_if_due(joiner.addresses(), on_url, clock::now());
+            self.rendezvous.begin_if_due(joiner, clock::now());
+        }
     }
-    Ok(())
+
+    /// Waits until a datagram may have arrived, a stream, a lookup or the DHT has an event for the
+    /// joiner, or something is due.
+    async fn wait(&mut self, joiner: &mut Joiner, until: Instant) -> io::Result<()> {
+        let now = clock::now();
+        let lan_at = (!self.lan.is_empty()).then(|| now + LAN_POLL_INTERVAL);
+        let of_search = [self.tcp.dial_at(), lan_at].into_iter().flatten();
+        let deadline = of_search
+            .filter(|_| joiner.is_searching())
+            .chain(self.rendezvous.deadline(joiner))
+            .fold(until, Ord::min);
+        tokio::select! {
+            readable = self.udp.readable() => readable?,
+            event = self.tcp.next_event() => Tcp::handle_event(event, joiner),
+            Some(Ok(found)) = self.lookups.join_next() => joiner.handle_resolved(found, clock::now()),
+            () = self.rendezvous.resolve() => {}
+            () = sleep_until(deadline.max(now + SLEEP_MIN).into()) => {}
+        }
+        Ok(())
+    }
+
+    /// Passes on the datagrams that wait at the sockets.
+    fn receive(&mut self, joiner: &mut Joiner) {
+        let (udp, buffers) = (self.udp, &mut self.buffers);
+        let families = [Family::V4, Family::V6];
+        let spares = self.rendezvous.spares().into_iter();
+        let spares = spares.map(|it| (it, Family::V4));
+        for (socket, family) in spares.chain(families.map(|it| (SocketId::MAIN, it))) {
+            // Sockets report ICMP errors for earlier datagrams. The next read continues.
+            let _received = udp.receive(socket, family, buffers, |address, datagram| {
+                let remote = Remote::Udp { socket, address };
+                self.rendezvous.deliver(joiner, remote, datagram);
+            });
+        }
+        // A joiner expects nothing here, but unread datagrams would end every sleep at once.
+        for family in families {
+            let _stray = udp.receive(TEST, family, buffers, |_, _| {});
+        }
+
+        let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
+        while let Some((length, from)) = self.lan.receive(&mut buffer) {
+            joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
+        }
+        self.tcp.note_answer(joiner.answered_by());
+    }
+
+    fn finish(
+        mut self,
+        network: Network,
+        contacts: Vec<Contact>,
+        punched_path: Option<Remote>,
+    ) -> Joined {
+        self.rendezvous.keep(punched_path);
+        Joined {
+            network,
+            contacts,
+            punched_path,
+            by_tcp: self.tcp.has_answered(),
+            invite_urls: self.tcp.into_urls(),
+        }
+    }
 }
 
 /// Sends a UDP datagram. An invite has several addresses, and some may be unreachable from here.
@@ -253,35 +257,6 @@ fn send(udp: &Udp, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
         && let Err(error) = udp.send_from(socket, address, bytes, ttl)
     {
         tracing::trace!(%address, %error, "cannot send a datagram of the enrolment");
-    }
-}
-
-/// Passes on the datagrams that wait at the sockets.
-fn receive_udp(
-    joiner: &mut Joiner,
-    udp: &Udp,
-    rendezvous: &mut Rendezvous<'_>,
-    buffers: &mut ReceiveBuffers,
-) {
-    let families = [Family::V4, Family::V6];
-    let spares = rendezvous.spares().into_iter().map(|it| (it, Family::V4));
-    for (socket, family) in spares.chain(families.map(|it| (SocketId::MAIN, it))) {
-        // Sockets report ICMP errors for earlier datagrams. The next read continues.
-        let _received = udp.receive(socket, family, buffers, |address, datagram| {
-            rendezvous.deliver(joiner, Remote::Udp { socket, address }, datagram);
-        });
-    }
-    // A joiner expects nothing on this socket, but unread datagrams would end every sleep at once.
-    for family in families {
-        let _stray = udp.receive(TEST, family, buffers, |_, _| {});
-    }
-}
-
-/// Passes the answers from the LAN to the joiner.
-fn receive_lan(joiner: &mut Joiner, lan: &MulticastClient) {
-    let mut buffer = [0; wire::datagram::SLOW_LENGTH_MAX];
-    while let Some((length, from)) = lan.receive(&mut buffer) {
-        joiner.handle_datagram(&buffer[..length], from.into(), clock::now());
     }
 }
 

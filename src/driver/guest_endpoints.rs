@@ -112,14 +112,14 @@ impl Driver {
         addresses.extend(v4);
 
         // A home router's NAT and its firewall for IPv6 are closed, unless somebody has passed.
-        let callers = self.callers(view, clock::now());
-        if addresses.is_empty() && callers.iter().any(IpAddr::is_ipv4) {
+        let arrivals = self.arrivals(view, clock::now());
+        if addresses.is_empty() && arrivals.iter().any(IpAddr::is_ipv4) {
             let reflexive = view.reflexive.iter().map(Candidate::socket_address);
             let seen = self.node.peering().public_addresses(clock::now());
             let mut all = reflexive.chain(seen.iter().map(with_port));
             addresses.extend(all.find(|it| it.is_ipv4() && !is_private(it.ip())));
         }
-        if !has_lan || callers.iter().any(IpAddr::is_ipv6) {
+        if !has_lan || arrivals.iter().any(IpAddr::is_ipv6) {
             addresses.extend(v6);
         }
         addresses

@@ -67,7 +67,7 @@ pub use report::{Reachability, Report};
 pub use rotation::Rotated;
 pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
-pub(crate) use start::{ExpiredInvite, Interface, Member, Opened};
+pub(crate) use start::{Interface, Member, Opened};
 pub use start::{Launch, StartParams};
 pub use zone_watch::ZoneWatch;
 

@@ -7,6 +7,7 @@ use crate::worker::ToWorker;
 use overlay::state::StateFile;
 use overlay::{HostedGuests, Output, SocketId};
 use platform::clock;
+use platform::udp::Udp;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -39,9 +40,7 @@ impl Driver {
                 Output::Dht(request) => self.discovery.ask_dht(request),
                 Output::Dial(to) => self.dial(to),
                 Output::CloseStream(number) => self.reach.close_stream(number),
-                Output::OpenSockets { first, count } => {
-                    sockets(first, count).for_each(|id| self.shared.open_spare(id))
-                }
+                Output::OpenSockets { first, count } => open_spares(&self.shared.udp, first, count),
                 Output::CloseSockets { first, count } => {
                     sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
                 }
@@ -201,6 +200,15 @@ impl Driver {
             .handle_silent_hosts(guest_leases::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
+    }
+}
+
+/// Opens the sockets of a hole punch. For each one that fails, it has one port less.
+pub(super) fn open_spares(udp: &Udp, first: SocketId, count: u16) {
+    for id in sockets(first, count) {
+        if let Err(error) = udp.open_spare(id) {
+            tracing::debug!(id = id.0, %error, "cannot open a socket for a hole punch");
+        }
     }
 }
 

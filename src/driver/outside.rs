@@ -38,8 +38,8 @@ struct Surroundings {
     port: u16,
     /// The other ends of the open streams, by their numbers; without those of neighbours.
     streams: BTreeMap<u32, StreamAddress>,
-    /// Whether there are [`Driver::callers`].
-    has_caller: bool,
+    /// Whether there are [`Driver::arrivals`].
+    has_arrival: bool,
     /// Whether this machine has services or guests, or is the admin that the others depend on.
     is_server: bool,
     /// Whether this machine is a laptop, has moved, or is on a metered link.
@@ -106,7 +106,7 @@ impl Driver {
                 .or(url.map(ToString::to_string)),
             has_dht: dht.is_enabled && !dht.is_silent,
             port: self.shared.udp.port(),
-            has_caller: !self.callers(view, clock::now()).is_empty(),
+            has_arrival: !self.arrivals(view, clock::now()).is_empty(),
             is_server: is_entrance || has_clients,
             is_mobile: view.has_moved || self.reach.uplinks().is_metered() || seat::is_portable(),
         }
@@ -114,7 +114,7 @@ impl Driver {
 
     /// The addresses of the connected members and guests that have sent to us from outside before
     /// we sent to them.
-    pub(super) fn callers(&self, view: &Netcheck, now: Instant) -> Vec<IpAddr> {
+    pub(super) fn arrivals(&self, view: &Netcheck, now: Instant) -> Vec<IpAddr> {
         let peering = self.node.peering();
         // Behind a router with NAT loopback, a neighbour has our own public address.
         let own = peering.public_addresses(now);
@@ -133,9 +133,9 @@ impl Driver {
         // A session outlives the port forward through which it began, but dial-backs fail then.
         let is_filtered = view.profile.filtering == Dependence::AddressAndPortDependent;
         let members = view.distant_peers.iter().filter_map(|it| outside_ip(it.1));
-        let has_called =
+        let has_dialled =
             |ip: &IpAddr| !is_filtered && self.reach.first_contacts.is_unsolicited(*ip, now);
-        guests.chain(members.filter(has_called)).collect()
+        guests.chain(members.filter(has_dialled)).collect()
     }
 }
 
@@ -164,7 +164,7 @@ impl Surroundings {
             || self.public_mapping().is_some();
         let has_dial_back = view.profile.filtering == Dependence::AddressDependent
             && view.distant_peers.iter().any(|it| self.is_outside(it.1));
-        self.has_caller || (is_meant_to_be_open && has_dial_back)
+        self.has_arrival || (is_meant_to_be_open && has_dial_back)
     }
 
     fn public_mapping(&self) -> Option<String> {

@@ -55,9 +55,11 @@ impl fmt::Display for Progress {
             Self::AskingDht => f.write_str("searching the DHT for the machine that invited you …"),
             Self::Calling(limit) => {
                 let limit = limit.as_secs();
-                write!(f, "calling it through the DHT, for up to {limit} s …")
+                write!(f, "calling through the DHT, for up to {limit} s …")
             }
-            Self::Punching => f.write_str("it has answered; opening a path through the NATs …"),
+            Self::Punching => {
+                f.write_str("the call was answered; opening a path through the NATs …")
+            }
             Self::SearchingPort => f.write_str("searching for a port that the NATs let through …"),
             Self::Answered(remote) => write!(f, "{remote} answered"),
             Self::StillWaiting(waited, limit) => {

@@ -330,15 +330,10 @@ fn check_invite(params: &StartParams, invite: Option<&Invite>) -> Result<()> {
     Ok(())
 }
 
-/// An invite that has expired this many minutes ago.
-#[derive(Debug, thiserror::Error)]
-#[error("this invite expired {0} minutes ago by this machine's clock")]
-pub(crate) struct ExpiredInvite(u64);
-
 fn check_expiry(invite: &Invite) -> Result<()> {
     let now = clock::unix_s();
     if now > invite.expires_s + wire::credential::CLOCK_SKEW_S {
-        bail!(ExpiredInvite((now - invite.expires_s) / 60));
+        bail!(enrol::ExpiredInvite(now - invite.expires_s));
     }
     Ok(())
 }
@@ -536,12 +531,6 @@ async fn join(
     let identity = identity_of(directory)?;
 
     tracing::info!(network = %invite.network_name, "joining");
-    let expires_s = invite.expires_s;
-    // Nobody listens for the calls of an expired invite.
-    let explain = |error: anyhow::Error| match clock::unix_s().checked_sub(expires_s) {
-        Some(late_s) if error.is::<enrol::Unanswered>() => ExpiredInvite(late_s / 60).into(),
-        Some(_) | None => error,
-    };
     let Joined {
         network,
         contacts,
@@ -558,7 +547,6 @@ async fn join(
         on_progress,
     )
     .await
-    .map_err(explain)
     .context("cannot join")?;
 
     consent::check_beside(reached, others, |it| {

@@ -44,8 +44,6 @@ const INVITE_URLS: StateFile = StateFile::rebuildable("invite-urls");
 const DHT: StateFile = StateFile::rebuildable("dht");
 /// Length of a contact in bytes: IPv4 address and port, as in BEP 5.
 const DHT_CONTACT_LENGTH: usize = 6;
-/// Maximum number of contacts to read. The DHT client uses no more.
-const DHT_CONTACTS_MAX: usize = 8;
 
 /// The guests' last known addresses.
 const PLACES: StateFile = StateFile::rebuildable("places");
@@ -520,7 +518,7 @@ pub(super) fn load_dht(directory: &StateDirectory) -> Vec<SocketAddrV4> {
         .iter()
         .map(contact)
         .filter(|contact| contact.port() != 0)
-        .take(DHT_CONTACTS_MAX)
+        .take(dht::limits::CONTACTS_MAX)
         .collect()
 }
 
@@ -529,7 +527,7 @@ pub(super) fn save_dht(
     directory: &StateDirectory,
     contacts: &[SocketAddrV4],
 ) -> Result<(), StoreError> {
-    let contacts = contacts.iter().take(DHT_CONTACTS_MAX);
+    let contacts = contacts.iter().take(dht::limits::CONTACTS_MAX);
     let bytes: Vec<u8> = contacts
         .flat_map(|c| c.ip().octets().into_iter().chain(c.port().to_be_bytes()))
         .collect();

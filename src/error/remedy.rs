@@ -9,8 +9,7 @@ use platform::advice::{CHANGE_OWNER, WITH_PRIVILEGES};
 use wire::enrolment::EnrolmentRefusal;
 use wire::user::UserRefusal;
 
-use crate::driver::ExpiredInvite;
-use crate::driver::enrol::Unanswered;
+use crate::driver::enrol::{ExpiredInvite, Unanswered};
 use crate::driver::state::RESTORE_KEYS;
 use crate::store::StoreError;
 

@@ -8,8 +8,7 @@ use overlay::JoinError;
 use wire::InviteError;
 use wire::enrolment::EnrolmentRefusal;
 
-use crate::driver::ExpiredInvite;
-use crate::driver::enrol::Unanswered;
+use crate::driver::enrol::{ExpiredInvite, Unanswered};
 use crate::error::{CallError, CallErrorKind};
 use crate::store::StoreError;
 

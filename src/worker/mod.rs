@@ -180,13 +180,6 @@ impl Shared {
         }
     }
 
-    /// Opens a spare socket. Without it, hole punching has one port less.
-    pub(crate) fn open_spare(&self, id: overlay::SocketId) {
-        if let Err(error) = self.udp.open_spare(id) {
-            tracing::debug!(id = id.0, %error, "a spare socket could not be opened");
-        }
-    }
-
     /// Wakes the worker that receives the Node's messages.
     pub(crate) fn wake_first(&self) {
         self.wakes[0].wake();

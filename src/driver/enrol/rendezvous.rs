@@ -11,6 +11,7 @@ use platform::udp::Udp;
 use wire::Candidate;
 
 use crate::discovery::dht::{self, Dht};
+use crate::driver::outputs::{open_spares, sockets};
 use crate::sync::or_pending;
 
 /// The parameters of enrolment via the DHT.
@@ -40,6 +41,11 @@ impl<'a> Rendezvous<'a> {
             dht: None,
             spares: BTreeSet::new(),
         }
+    }
+
+    /// Whether the DHT may be used.
+    pub(super) fn is_enabled(&self) -> bool {
+        self.params.is_some() || self.dht.is_some()
     }
 
     /// Begins if it is time.
@@ -100,16 +106,16 @@ impl<'a> Rendezvous<'a> {
         self.spares.iter().copied().collect()
     }
 
-    pub(super) fn open_spare(&mut self, socket: SocketId) {
-        match self.udp.open_spare(socket) {
-            Ok(()) => _ = self.spares.insert(socket),
-            Err(error) => tracing::debug!(%error, "cannot open a socket for a hole punch"),
-        }
+    pub(super) fn open_spares(&mut self, first: SocketId, count: u16) {
+        open_spares(self.udp, first, count);
+        self.spares.extend(sockets(first, count));
     }
 
-    pub(super) fn close_spare(&mut self, socket: SocketId) {
-        self.spares.remove(&socket);
-        self.udp.close_spare(socket);
+    pub(super) fn close_spares(&mut self, first: SocketId, count: u16) {
+        for socket in sockets(first, count) {
+            self.spares.remove(&socket);
+            self.udp.close_spare(socket);
+        }
     }
 
     /// Leaves the socket of this path open, for the node.

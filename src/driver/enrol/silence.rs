@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use overlay::JoinError;
 use platform::mark::source_towards;
+use wire::Candidate;
 use wire::address::{BlockSize, is_internet};
 
 /// No member has answered.
@@ -15,6 +16,11 @@ pub(crate) struct Unanswered {
     /// A clause that can follow the cause.
     pub(crate) remedy: &'static str,
 }
+
+/// An invite that has expired this many seconds ago.
+#[derive(Debug, thiserror::Error)]
+#[error("this invite expired {} min ago by this machine's clock", .0.div_ceil(60))]
+pub(crate) struct ExpiredInvite(pub(in crate::driver) u64);
 
 /// The result of the attempts over TCP.
 #[derive(Debug, Default)]
@@ -27,50 +33,73 @@ pub(super) struct Streams {
     pub(super) lacks_proxy: bool,
 }
 
-/// Explains the silence at these addresses.
-pub(super) fn explain(addresses: &[SocketAddr], streams: &Streams, has_dht: bool) -> Unanswered {
-    let source_for = |remote: SocketAddr| source_towards(remote.ip());
-    Unanswered {
-        cause: describe(addresses, streams, source_for),
-        remedy: if has_dht {
-            "`hopmesh status` on the inviting machine shows what to do there"
-        } else {
-            "set `dht.enabled`, or run `hopmesh status` on the inviting machine"
-        },
-    }
+/// What is known of a failed enrolment, beside its error.
+#[derive(Debug, Default)]
+pub(super) struct Circumstances<'a> {
+    /// The addresses that were tried.
+    pub(super) addresses: &'a [Candidate],
+    pub(super) streams: Streams,
+    pub(super) is_login: bool,
+    /// Whether the settings allow the DHT.
+    pub(super) has_dht: bool,
+    /// The seconds since the invite's expiry, if that is over.
+    pub(super) late_s: Option<u64>,
 }
 
-/// Explains why a call through the DHT had no answer. UDP leaves this network, so the cause is
-/// probably at the other end.
-pub(super) fn explain_call(streams: &Streams) -> Unanswered {
-    let failure = streams.failure.as_ref().map(|it| format!(" ({it})"));
-    Unanswered {
-        cause: format!(
-            "no answer, not even through the DHT{}. Either the invite was used or cancelled, or the \
-             inviting machine is off, does not use the DHT, or has version 0.3",
-            failure.unwrap_or_default()
+/// The error of a failed enrolment. For silence, it names the likeliest cause.
+pub(super) fn explain(error: JoinError, circumstances: &Circumstances<'_>) -> anyhow::Error {
+    let failure = circumstances.streams.failure.as_ref();
+    let failure = failure.map(|it| format!(" ({it})")).unwrap_or_default();
+    let (cause, remedy) = match error {
+        JoinError::NoPath | JoinError::HardNats => (
+            error.to_string(),
+            "join from another network, enable IPv6 on both sides, or add a machine with a public \
+             address first",
         ),
-        remedy: "run `hopmesh invite list` and `hopmesh status` there",
-    }
+        // Any member may answer the link for logins.
+        JoinError::NoAnswer | JoinError::NoRendezvous if circumstances.is_login => {
+            return anyhow::anyhow!(
+                "no admin answers{failure}: an admin's machine must be online, and this machine \
+                 must reach an address in the link. If the link is old, ask for a new one"
+            );
+        }
+        // Nobody listens for the calls of an expired invite.
+        JoinError::NoAnswer | JoinError::NoRendezvous
+            if let Some(late_s) = circumstances.late_s =>
+        {
+            return ExpiredInvite(late_s).into();
+        }
+        // UDP leaves this network, so the cause is probably at the other end.
+        JoinError::NoRendezvous => (
+            format!(
+                "no answer, not even through the DHT{failure}. Either the invite was used or \
+                 cancelled, or the inviting machine is off, does not use the DHT, or has version 0.3"
+            ),
+            "run `hopmesh invite list` and `hopmesh status` there",
+        ),
+        JoinError::NoAnswer => explain_silence(circumstances),
+        JoinError::Refused(_)
+        | JoinError::Unusable
+        | JoinError::Login(_)
+        | JoinError::OtherLoginPage
+        | JoinError::ProofTooLong
+        | JoinError::LoginTimeout => return error.into(),
+    };
+    Unanswered { cause, remedy }.into()
 }
 
-/// Adds the remedy to the error of a hole punch.
-pub(super) fn explain_punch(error: JoinError) -> Unanswered {
-    Unanswered {
-        cause: error.to_string(),
-        remedy: "join from another network, enable IPv6 on both sides, or add a machine with a \
-                 public address first",
-    }
-}
-
-/// Explains the silence during a login. Any member may answer its link.
-pub(super) fn explain_login(streams: &Streams) -> anyhow::Error {
-    let failure = streams.failure.as_ref().map(|it| format!(" ({it})"));
-    anyhow::anyhow!(
-        "no admin answers{}: an admin's machine must be online, and this machine must reach an \
-         address in the link. If the link is old, ask for a new one",
-        failure.unwrap_or_default()
-    )
+/// The cause and the remedy if neither an address nor the DHT has answered.
+fn explain_silence(circumstances: &Circumstances<'_>) -> (String, &'static str) {
+    let addresses = circumstances.addresses.iter();
+    let addresses = Vec::from_iter(addresses.map(Candidate::socket_address));
+    let source_for = |remote: SocketAddr| source_towards(remote.ip());
+    let remedy = if circumstances.has_dht {
+        "`hopmesh status` on the inviting machine shows what to do there"
+    } else {
+        "set `dht.enabled`, or run `hopmesh status` on the inviting machine"
+    };
+    let cause = describe(&addresses, &circumstances.streams, source_for);
+    (cause, remedy)
 }
 
 /// `source_for` returns our address on the way to another, if there is a route.
@@ -139,6 +168,28 @@ mod tests {
         let addresses: Vec<SocketAddr> = addresses.iter().map(|it| it.parse().unwrap()).collect();
         let source_for = |to: SocketAddr| own.filter(|_| to.is_ipv4())?.parse().ok();
         describe(&addresses, &Streams::default(), source_for)
+    }
+
+    #[test]
+    fn an_expiry_explains_only_silence_and_a_dht_that_is_off_is_named() {
+        for (error, has_dht, late_s, part) in [
+            (JoinError::NoRendezvous, true, Some(30), "expired 1 min ago"),
+            (JoinError::NoAnswer, false, Some(200), "expired 4 min ago"),
+            (JoinError::HardNats, true, Some(30), "enable IPv6"),
+            (JoinError::NoRendezvous, true, None, "used or cancelled"),
+            (JoinError::NoAnswer, false, None, "set `dht.enabled`"),
+            (JoinError::NoAnswer, true, None, "shows what to do there"),
+        ] {
+            let circumstances = Circumstances {
+                has_dht,
+                late_s,
+                ..Circumstances::default()
+            };
+            let error = explain(error, &circumstances);
+            let remedy = error.downcast_ref().map_or("", |it: &Unanswered| it.remedy);
+            let text = format!("{error}: {remedy}");
+            assert!(text.contains(part), "{text}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::JoinHandle;
+use wire::Candidate;
 
 use overlay::fastpath::SlowInput;
 use overlay::{InviteRequest, Node, Output, Params, found};

@@ -165,7 +165,7 @@ fn some_dht_nodes_are_remembered_across_a_restart() {
         .map(|n| SocketAddrV4::new(Ipv4Addr::new(192, 0, 2, n), 6880 + u16::from(n)))
         .collect();
     save_dht(&directory, &all).unwrap();
-    assert_eq!(load_dht(&directory), all[..DHT_CONTACTS_MAX]);
+    assert_eq!(load_dht(&directory), all[..dht::limits::CONTACTS_MAX]);
     directory
         .write(DHT, &[1, 2, 3, 4, 0, 0, 192, 0, 2, 1, 1, 1, 7])
         .unwrap();
