@@ -11,11 +11,13 @@ const WRAP_OFF: &str = "\x1b[?7l";
 const WRAP_ON: &str = "\x1b[?7h";
 
 /// On a terminal, each step replaces the previous one, and the line disappears at the end. A pipe
-/// gets only the title.
+/// gets the title, and the steps of a call through the DHT, which may take minutes.
 pub(super) struct ProgressLine<'w> {
     /// `None` if nothing more is to be printed.
     title: Option<String>,
     is_terminal: bool,
+    /// Whether a pipe has got the title.
+    has_begun: bool,
     err: &'w mut dyn Write,
 }
 
@@ -26,6 +28,7 @@ impl<'w> ProgressLine<'w> {
         Self {
             title,
             is_terminal: io::stderr().is_terminal() && !is_dumb,
+            has_begun: false,
             err,
         }
     }
@@ -44,10 +47,14 @@ impl<'w> ProgressLine<'w> {
             let text = sdk::clean(&format!("{title}: {step}"));
             // The cursor returns to the start, so that a warning replaces the line.
             self.write(&format!("{ERASE}{WRAP_OFF}{text}{WRAP_ON}\r"));
-        } else {
-            let text = format!("{title} …\n");
-            self.write(&text);
-            self.title = None;
+        } else if !self.has_begun {
+            self.has_begun = true;
+            self.write(&format!("{title} …\n"));
+        } else if matches!(
+            step,
+            Progress::Calling(_) | Progress::Punching | Progress::SearchingPort
+        ) {
+            self.write(&format!("{title}: {step}\n"));
         }
     }
 
@@ -79,26 +86,37 @@ mod tests {
 
     use super::*;
 
-    fn output(title: Option<&str>, is_terminal: bool) -> String {
+    fn output(title: Option<&str>, is_terminal: bool, last: &[Progress]) -> String {
         let mut err = Vec::new();
         let mut line = ProgressLine {
             title: title.map(str::to_owned),
             is_terminal,
+            has_begun: false,
             err: &mut err,
         };
         for waited_s in [5, 10] {
             let [waited, limit] = [waited_s, 20].map(Duration::from_secs);
             line.show(&Progress::StillWaiting(waited, limit));
         }
+        last.iter().for_each(|step| line.show(step));
         drop(line);
         String::from_utf8(err).unwrap()
     }
 
     #[test]
-    fn progress_never_takes_more_than_one_line() {
-        assert_eq!(output(None, true), "");
-        assert_eq!(output(Some("Joining home"), false), "Joining home …\n");
-        let shown = output(Some("Joining home"), true);
+    fn a_pipe_learns_how_long_a_call_may_take() {
+        let steps = [Progress::Calling(Duration::from_secs(120))];
+        assert_eq!(
+            output(Some("Joining home"), false, &steps),
+            "Joining home …\nJoining home: calling through the DHT, for up to 120 s …\n"
+        );
+    }
+
+    #[test]
+    fn waiting_never_takes_more_than_one_line() {
+        assert_eq!(output(None, true, &[]), "");
+        assert_eq!(output(Some("Joining home"), false, &[]), "Joining home …\n");
+        let shown = output(Some("Joining home"), true, &[]);
         assert!(
             shown.contains("Joining home: no answer after 10 s") && shown.ends_with(ERASE),
             "{shown:?}"

@@ -1,6 +1,5 @@
 //! Completes a guest's configuration: where it dials its host, and what it does while it cannot.
 
-use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hopmesh::engine::{GuestEndpoints, has_loopback};
@@ -38,7 +37,7 @@ impl ControlThread {
         reply.fallback_dns = own.router.map(|router| router.to_string());
 
         if let (Some(first), Some(lan)) = (reply.endpoints.first(), own.lan)
-            && !is_local_endpoint(first)
+            && !first.parse().is_ok_and(|it| is_local(&it))
             && !has_loopback(first).await
         {
             reply.home_endpoint = Some(lan.to_string());
@@ -94,7 +93,6 @@ pub(super) fn set_offered(
     }
 
     reply.endpoints = texts(&offered);
-    let is_local = |endpoint: &HostPort| endpoint.address().is_some_and(is_private);
     match offered.iter().position(is_local) {
         Some(0) => {
             let warning = Warning::GuestEndpointUnconfirmed {
@@ -113,9 +111,8 @@ fn set_warning(reply: &mut api::AddGuestReply, warning: Option<Warning>) {
     reply.warning = warning.as_ref().map(ToString::to_string);
 }
 
-fn is_local_endpoint(endpoint: &str) -> bool {
-    let ip: Option<IpAddr> = endpoint.parse().ok().map(|it: SocketAddr| it.ip());
-    ip.is_some_and(is_private)
+fn is_local(endpoint: &HostPort) -> bool {
+    endpoint.address().is_some_and(is_private)
 }
 
 #[cfg(test)]
