@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use crate::{Internet, Machine, OwnClock, hopmesh};
+use crate::{Internet, Machine, OwnClock};
 
 /// The folder with the frozen samples of all versions.
 pub const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compatibility");
@@ -43,20 +43,11 @@ impl Frozen {
     #[must_use]
     pub fn restore(version: &str) -> Self {
         println!("restoring the samples of {version}");
-        let facts = fs::read_to_string(format!("{SAMPLES}/{version}/facts.json"))
-            .expect("the samples exist");
-        let facts: Value = facts.parse().expect("the facts are JSON");
-        let now_s = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("the clock is after 1970")
-            .as_secs();
-        let offset_s = facts["unix_s"].as_i64().expect("the facts have a time") + 60 - now_s as i64;
+        let facts = facts_of(version);
         let internet = Internet::new();
         let machines = MACHINES.map(|name| internet.public(name));
         for machine in &machines {
-            let clock = OwnClock::new(machine);
-            clock.set(&format!("{offset_s:+}"));
-            machine.install(&clock.wrap(), &hopmesh());
+            turn_clock_back(machine, &facts);
 
             let sample = format!("{version}/{}", machine.name());
             if Path::new(SAMPLES).join(&sample).exists() {
@@ -122,6 +113,30 @@ impl Frozen {
             .parse()
             .expect("the address is valid")
     }
+}
+
+/// The output of the binaries that have frozen a version's state.
+///
+/// # Panics
+/// If the samples are missing.
+#[must_use]
+pub fn facts_of(version: &str) -> Value {
+    let facts = fs::read_to_string(format!("{SAMPLES}/{version}/facts.json"));
+    let facts = facts.expect("the samples exist").parse();
+    facts.expect("the facts are JSON")
+}
+
+/// Sets the clock of a machine's commands to a minute after these facts.
+///
+/// # Panics
+/// If they have no time.
+pub fn turn_clock_back(machine: &Machine, facts: &Value) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let now_s = now.expect("the clock is after 1970").as_secs() as i64;
+    let offset_s = facts["unix_s"].as_i64().expect("the facts have a time") + 60 - now_s;
+    let clock = OwnClock::new(machine);
+    clock.set(&format!("{offset_s:+}"));
+    machine.wrap_commands(&clock.wrap());
 }
 
 /// Gives a machine the state directory in this folder of [`SAMPLES`].

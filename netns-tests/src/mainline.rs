@@ -11,7 +11,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::{DOWNLOADS, Internet, LinkConditions, Machine, Process, Underlay, hopmesh, with_mount};
+use crate::{DOWNLOADS, Internet, LinkConditions, Machine, Process, Underlay, with_mount};
 
 /// Number of nodes of each kind: twenty in total, the size of the closest set of a lookup, so that
 /// most nodes store each value.
@@ -135,7 +135,7 @@ impl PublicDht {
         let file = machine.folder().join("hosts");
         std::fs::write(&file, hosts).expect("the test's folder must be writable");
         let mount = format!("mount --bind '{}' /etc/hosts", file.display());
-        machine.install(&with_mount(&mount), &hopmesh());
+        machine.wrap_commands(&with_mount(&mount));
     }
 }
 

@@ -164,6 +164,13 @@ impl Machine {
         self.command.replace(Some(words.collect()));
     }
 
+    /// Adds a command that runs its arguments before all later commands.
+    pub fn wrap_commands(&self, wrap: &[String]) {
+        let mut command = self.command.borrow_mut();
+        let words = command.get_or_insert_with(|| vec![hopmesh().into()]);
+        words.splice(..0, wrap.iter().map(Into::into));
+    }
+
     /// Deletes the state of the node.
     pub fn wipe(&self) {
         let _never_existed = fs::remove_dir_all(self.state_dir());

@@ -4,8 +4,10 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use netns_tests::frozen::{VERSION_0_3, copy_state, facts_of, turn_clock_back};
 use netns_tests::{
-    Internet, Ipv6, LinkConditions, Machine, NatKind, Plan, PublicDht, Router, Up, wait_until,
+    Internet, Ipv6, LinkConditions, Machine, NatKind, OwnClock, Plan, PublicDht, Router, Up,
+    wait_until,
 };
 use rustix::process::Signal;
 
@@ -45,8 +47,24 @@ fn use_temporary_address(machine: &Machine) {
     }
 }
 
+fn await_can_meet(machine: &Machine, expected: bool) {
+    wait_until(&format!("can_meet is {expected}"), PATIENCE, || {
+        (machine.status()["outside"]["can_meet"] == expected).then_some(())
+    });
+}
+
 impl Lab {
     fn new(home: NatKind, away: NatKind, ipv6: Ipv6) -> Self {
+        Self::with(home, away, ipv6, |nas, _| nas.up())
+    }
+
+    /// `start` gets the NAS and the laptop, and starts the former.
+    fn with(
+        home: NatKind,
+        away: NatKind,
+        ipv6: Ipv6,
+        start: impl FnOnce(&Machine, &Machine) -> Up,
+    ) -> Self {
         let internet = Internet::new();
         let dht = internet.public_dht();
         let home = router(&internet, home, ipv6);
@@ -59,7 +77,7 @@ impl Lab {
             use_temporary_address(machine);
         }
         Self {
-            address: nas.up().v4.into(),
+            address: start(&nas, &laptop).v4.into(),
             nas,
             laptop,
             home,
@@ -71,13 +89,14 @@ impl Lab {
     }
 
     fn join(&self) {
-        let invite = self.nas.invite(&[]);
-        self.meet("joins", || {
-            let joining = self.laptop.launch(&[], &["join", &invite], None);
-            let up = joining.wait_stdout(PATIENCE, |text| text.lines().find_map(Up::parse));
-            assert!(up.is_some(), "{}", joining.stderr());
-            self.laptop.adopt(joining);
-        });
+        self.meet("joins", || self.enrol(&self.nas.invite(&[])));
+    }
+
+    fn enrol(&self, invite: &str) {
+        let joining = self.laptop.launch(&[], &["join", invite], None);
+        let up = joining.wait_stdout(PATIENCE, |text| text.lines().find_map(Up::parse));
+        assert!(up.is_some(), "{}", joining.stderr());
+        self.laptop.adopt(joining);
     }
 
     /// Lets the laptop sleep until the NAS misses it, and wake behind another router.
@@ -123,6 +142,44 @@ fn behind_ordinary_nats_they_meet_after_every_change() {
 }
 
 #[test]
+fn an_invite_works_a_day_later_when_the_home_has_another_address() {
+    let kind = NatKind::PortRestricted;
+    let mut clock = None;
+    let lab = Lab::with(kind, kind, Ipv6::Absent, |nas, _| {
+        let clock = clock.insert(OwnClock::new(nas));
+        clock.set("-25h");
+        nas.wrap_commands(&clock.wrap());
+        nas.up()
+    });
+    let invite = lab.nas.invite(&["--expires", "2d"]);
+    await_can_meet(&lab.nas, true);
+
+    clock.unwrap().set("+0");
+    lab.home.renumber();
+    lab.meet("joins", || lab.enrol(&invite));
+}
+
+#[test]
+fn invites_and_links_of_version_0_3_work_from_a_hotspot() {
+    let facts = facts_of(VERSION_0_3);
+    for (issuer, invite) in [("admin", "invite"), ("founder", "open_link")] {
+        let start = |nas: &Machine, laptop: &Machine| {
+            copy_state(&format!("{VERSION_0_3}/{issuer}"), nas);
+            turn_clock_back(nas, &facts);
+            turn_clock_back(laptop, &facts);
+            nas.run_node(&["up"])
+        };
+        let (home, away) = (NatKind::PortRestricted, NatKind::SymRandom);
+        let lab = Lab::with(home, away, Ipv6::Absent, start);
+        lab.enrol(facts[invite].as_str().unwrap());
+        // Their policies deny ICMP.
+        wait_until("the issuer answers", PATIENCE, || {
+            (lab.laptop.hopmesh(&["ping", issuer, "-c", "1"]).code == Some(0)).then_some(())
+        });
+    }
+}
+
+#[test]
 fn a_laptop_on_a_hotspot_meets_its_home() {
     Lab::new(NatKind::PortRestricted, NatKind::SymRandom, Ipv6::Absent).join_and_wake();
 }
@@ -149,6 +206,7 @@ fn behind_two_hard_nats_they_meet_over_ipv6() {
 fn behind_two_hard_nats_without_ipv6_they_say_why_and_what_helps() {
     let lab = Lab::new(NatKind::SymRandom, NatKind::SymRandom, Ipv6::Absent);
     let invite = lab.nas.invite(&[]);
+    await_can_meet(&lab.nas, true);
     let failed = lab
         .laptop
         .launch(&[], &["join", &invite], None)
@@ -164,5 +222,6 @@ fn behind_two_hard_nats_without_ipv6_they_say_why_and_what_helps() {
     lab.wake_elsewhere();
     for machine in [&lab.laptop, &lab.nas] {
         machine.await_problem("a random port for each destination");
+        await_can_meet(machine, false);
     }
 }

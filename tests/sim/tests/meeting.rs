@@ -4,7 +4,7 @@
 use overlay::PeerState;
 use sim::meeting::{Access, CASES, Pair, percentile};
 use sim::nat::Kind;
-use sim::{Realm, World, any_member};
+use sim::{Activity, Conditions, Realm, World, any_member};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -64,6 +64,47 @@ fn members_behind_firewalls_do_not_rely_on_each_other_to_be_found() {
     );
 }
 
+/// Lets a machine with an open port join, at an address with this first byte.
+fn add_server(pair: &mut Pair, first: u8) {
+    let (world, name) = (&mut pair.world, format!("server{first}"));
+    let addresses = vec![SocketAddr::from(([first, 0, 0, 1], 41820))];
+    let server = world.add_machine_in(Realm::INTERNET, name.parse().unwrap(), addresses);
+    let invite = world.invite(Pair::HOME, &any_member()).unwrap();
+    world.join(server, &invite);
+}
+
+/// The worlds of `battery` and `metered` have no DHT. Here, address records are written and read.
+#[test]
+fn beside_a_reachable_member_a_laptop_seldom_wakes_and_spares_a_metered_link() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    for (is_metered, is_home_off) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut pair = Pair::new(0);
+        pair.world.network.conditions = Conditions::GOOD;
+        pair.found(Access::Ordinary).unwrap();
+        pair.enrol_at_home().unwrap();
+        add_server(&mut pair, 12);
+        pair.world.run_for(HOUR / 12).unwrap();
+        pair.move_laptop(Access::Ordinary);
+        let world = &mut pair.world;
+        world.command(Pair::LAPTOP, |node, now| {
+            node.peering_mut().handle_metered(is_metered, now);
+            Ok(())
+        });
+        world.run_for(HOUR / 12).unwrap();
+        if is_home_off {
+            world.kill(Pair::HOME);
+        }
+        world.run_for(HOUR / 4).unwrap();
+
+        world.machine_mut(Pair::LAPTOP).activity = Activity::default();
+        world.run_for(HOUR).unwrap();
+        let hour = world.machines()[Pair::LAPTOP].activity;
+        println!("metered: {is_metered}, home is off: {is_home_off}, {hour:?}");
+        assert!((hour.wakes as f64) < 0.5 * HOUR.as_secs_f64());
+        assert!(hour.dht_bytes <= if is_metered { 0 } else { 200_000 });
+    }
+}
+
 /// The home's traffic with the DHT in ten minutes, once it has settled.
 fn dht_bytes(pair: &mut Pair) -> u64 {
     let minutes = |count: u64| Duration::from_secs(60 * count);
@@ -84,15 +125,8 @@ fn nobody_listens_while_all_are_at_home_or_reachable_members_are_connected() {
     let apart = dht_bytes(&mut pair);
     assert!(apart > 4 * together, "{apart} and {together}");
 
-    for address in ["12.0.0.1:41820", "13.0.0.1:41820"] {
-        let name = format!("server{}", pair.world.machines().len());
-        let addresses = vec![address.parse().unwrap()];
-        let server = pair
-            .world
-            .add_machine_in(Realm::INTERNET, name.parse().unwrap(), addresses);
-        let invite = pair.world.invite(Pair::HOME, &any_member()).unwrap();
-        pair.world.join(server, &invite);
-    }
+    add_server(&mut pair, 12);
+    add_server(&mut pair, 13);
     let introduced = dht_bytes(&mut pair);
     assert!(introduced <= together, "{introduced} and {together}");
 }

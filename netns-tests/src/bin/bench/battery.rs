@@ -1,5 +1,6 @@
 //! `bench battery`: counts the wake-ups and the bytes of an idle laptop behind a NAT. Its peers are
-//! a public machine and two in other homes. Each situation has its own lab, and all run at once.
+//! a public machine and two in other homes, and all use a DHT. Each situation has its own lab, and
+//! all run at once.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -71,6 +72,10 @@ fn row(situation: Situation, name: &str) -> String {
     let nas = routers[0].machine("nas");
     let pc = routers[1].machine("pc");
     let laptop = routers[2].machine("laptop");
+    let dht = internet.public_dht();
+    for machine in [&public, &nas, &pc, &laptop] {
+        dht.announce_to(machine);
+    }
     if situation < Situation::Peers {
         laptop.configure("[uplinks]\nmetered = ['eth0']\n");
     }
