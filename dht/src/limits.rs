@@ -90,7 +90,7 @@ pub(crate) const SLOT_ROUND_MIN: Duration = Duration::from_millis(1200);
 pub(crate) const SLOT_FAILURES_MAX: u32 = 2;
 /// Pause after the first lookup of a slot, which may have missed nodes. It doubles each time.
 pub(crate) const SLOT_LOOKUP_PAUSE: Duration = Duration::from_secs(8);
-/// The same pause if the lookup has found too few nodes.
+/// The same pause if the lookup has found too few nodes, or others than the one before.
 pub(crate) const SLOT_LOOKUP_RETRY: Duration = Duration::from_millis(500);
 /// The longest pause. Callers write to new nodes, which only a lookup shows.
 pub(crate) const SLOT_LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(20 * 60);

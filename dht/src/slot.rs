@@ -5,6 +5,7 @@
 //! further round trip, because each response contains a token. A writer also announces itself
 //! (`witness`), so that readers can check its address.
 
+mod pauses;
 mod witness;
 
 pub(crate) use witness::Confirmation;
@@ -17,13 +18,13 @@ use ed25519_dalek::SigningKey;
 
 use crate::krpc::{Query, Response};
 use crate::limits::{
-    ITEM_LIFE, LIGHT_PARALLEL, SLOT_FAILURES_MAX, SLOT_FIRST_PARALLEL, SLOT_LOOKUP_PAUSE,
-    SLOT_LOOKUP_PAUSE_MAX, SLOT_LOOKUP_RETRY, SLOT_POLLED, SLOT_ROUND_MIN, SLOT_WRITE_TIME,
-    TOKEN_LIFE,
+    ITEM_LIFE, LIGHT_PARALLEL, SLOT_FAILURES_MAX, SLOT_FIRST_PARALLEL, SLOT_POLLED, SLOT_ROUND_MIN,
+    SLOT_WRITE_TIME, TOKEN_LIFE,
 };
 use crate::lookup::Light;
 use crate::rpc::{Context, Outcome, Reply, Task};
 use crate::{Event, Id, Item};
+use pauses::Pauses;
 
 /// Polls a slot until it is cancelled. Yields [`Event::Item`] for each higher sequence that another
 /// host has written.
@@ -31,8 +32,8 @@ pub(crate) struct Slot {
     key: SigningKey,
     target: Id,
     lookup: Option<Light>,
-    /// When the latest lookup began, and how many have ended since the last restart.
-    lookups: (Instant, u32),
+    lookup_began: Instant,
+    pauses: Pauses,
     next_lookup: Instant,
     /// The replicas, the polled ones first.
     order: Vec<SocketAddrV4>,
@@ -74,7 +75,8 @@ impl Slot {
             target: Id::of(&[key.verifying_key().as_bytes()]),
             key,
             lookup: None,
-            lookups: (now, 0),
+            lookup_began: now,
+            pauses: Pauses::default(),
             next_lookup: now,
             order: vec![],
             nodes: BTreeMap::new(),
@@ -104,13 +106,13 @@ impl Slot {
             .values_mut()
             .for_each(|node| node.has_value = false);
         // The nodes that we do not poll need new tokens.
-        self.next_lookup = self.next_lookup.min(self.lookups.0 + TOKEN_LIFE / 2);
+        self.next_lookup = self.next_lookup.min(self.lookup_began + TOKEN_LIFE / 2);
     }
 
     /// Starts again in another network, where our tokens are not valid.
     pub(crate) fn restart(&mut self, now: Instant) {
         self.nodes.clear();
-        (self.lookup, self.lookups, self.next_lookup) = (None, (now, 0), now);
+        (self.lookup, self.pauses, self.next_lookup) = (None, Pauses::default(), now);
     }
 
     /// An operation that finds the addresses of the writers with this tag.
@@ -148,8 +150,8 @@ impl Slot {
 
     fn find_replicas(&mut self, context: &mut Context) {
         if self.lookup.is_none() && self.next_lookup <= context.now {
-            self.lookups.0 = context.now;
-            let parallel = if self.lookups.1 == 0 {
+            self.lookup_began = context.now;
+            let parallel = if self.pauses.is_first() {
                 SLOT_FIRST_PARALLEL
             } else {
                 LIGHT_PARALLEL
@@ -170,14 +172,7 @@ impl Slot {
         if lookup.is_done() {
             self.lookup = None;
             self.nodes.retain(|node, _| self.order.contains(node));
-            let first = if self.order.len() < SLOT_POLLED / 2 {
-                SLOT_LOOKUP_RETRY
-            } else {
-                SLOT_LOOKUP_PAUSE
-            };
-            let pause = first.saturating_mul(2_u32.saturating_pow(self.lookups.1));
-            self.next_lookup = context.now + pause.min(SLOT_LOOKUP_PAUSE_MAX);
-            self.lookups.1 += 1;
+            self.next_lookup = context.now + self.pauses.after(&self.order);
         }
     }
 

@@ -46,6 +46,23 @@ fn each_value_reaches_the_other_host_once_whatever_its_clock_shows() {
 }
 
 #[test]
+fn an_old_listener_soon_recovers_from_a_minute_of_heavy_loss() {
+    const MINUTE: Duration = Duration::from_secs(60);
+    for seed in 0..10 {
+        let mut network = Network::new(seed, 200, 0);
+        let listener = listen(&mut network);
+        network.run_for(180 * MINUTE);
+        network.loss_percent = 90;
+        network.run_for(MINUTE);
+        network.loss_percent = 2;
+        network.run_for(MINUTE);
+
+        let caller = listen(&mut network);
+        assert_eq!(write(&mut network, caller, 1, 1), [listener.0], "{seed}");
+    }
+}
+
+#[test]
 fn the_sequence_of_a_fast_clock_ends_with_its_item() {
     let mut network = Network::new(13, 200, 0);
     let [listener, fast] = [listen(&mut network), listen(&mut network)];
