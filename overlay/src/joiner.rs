@@ -602,7 +602,10 @@ impl Joiner {
                 (self.started, error)
             }
             Some(error) => (late, error),
-            None if is_in_dht => (late, JoinError::NoRendezvous),
+            None if let Some(rendezvous) = self.rendezvous.as_ref().filter(|_| is_in_dht) => (
+                self.started + rendezvous.time_limit(),
+                JoinError::NoRendezvous,
+            ),
             None => (self.started + ENROLMENT_TIMEOUT, JoinError::NoAnswer),
         };
         match self.members.refusal() {

@@ -30,8 +30,12 @@ pub enum PathReason {
     },
     /// No address of the peer is known.
     AddressUnknown { peer: String },
-    /// The peer answers at none of its addresses.
-    Unanswered { peer: String, addresses: usize },
+    /// The peer answers at none of its addresses, and perhaps to no call through the DHT.
+    Unanswered {
+        peer: String,
+        addresses: usize,
+        is_called: bool,
+    },
     /// This machine's network blocks UDP.
     UdpBlockedHere,
     /// The peer's network blocks UDP.
@@ -113,10 +117,24 @@ impl fmt::Display for PathReason {
                 f.write_str(problem.describe().summary.trim_end_matches('.'))
             }
             Self::AddressUnknown { peer } => write!(f, "no address of {peer} is known yet"),
-            Self::Unanswered { peer, addresses: 1 } => {
+            Self::Unanswered {
+                peer,
+                is_called: true,
+                ..
+            } => {
+                write!(
+                    f,
+                    "{peer} answers neither at a known address nor through the DHT"
+                )
+            }
+            Self::Unanswered {
+                peer, addresses: 1, ..
+            } => {
                 write!(f, "{peer} does not answer at its only known address")
             }
-            Self::Unanswered { peer, addresses } => {
+            Self::Unanswered {
+                peer, addresses, ..
+            } => {
                 write!(
                     f,
                     "{peer} does not answer at any of its {addresses} known addresses"

@@ -216,9 +216,11 @@ fn behind_two_hard_nats_without_ipv6_they_say_why_and_what_helps() {
         text.contains("a random port for each destination") && text.contains("enable IPv6"),
         "{text}"
     );
+    await_can_meet(&lab.nas, false);
 
     lab.laptop.carry_to(&lab.home);
     lab.join();
+    await_can_meet(&lab.nas, true);
     lab.wake_elsewhere();
     for machine in [&lab.laptop, &lab.nas] {
         machine.await_problem("a random port for each destination");

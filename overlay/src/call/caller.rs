@@ -21,7 +21,6 @@ pub(crate) struct Caller {
     sent: Option<(Call, Instant)>,
     /// When to write it again; `None` once it is answered.
     repeat_at: Option<Instant>,
-    writes: u32,
 }
 
 impl Caller {
@@ -42,7 +41,6 @@ impl Caller {
             began: now,
             sent: None,
             repeat_at: Some(now),
-            writes: 0,
         }
     }
 
@@ -62,11 +60,6 @@ impl Caller {
 
     pub(crate) fn is_answered(&self) -> bool {
         self.repeat_at.is_none()
-    }
-
-    /// How often the call was written.
-    pub(crate) fn writes(&self) -> u32 {
-        self.writes
     }
 
     /// The slots to poll, with their interval.
@@ -99,7 +92,6 @@ impl Caller {
             outputs.push(CallOutput::Dht(writer.write(*slot, &call, keys)));
         }
         self.sent = Some((call, now));
-        self.writes += 1;
         self.repeat_at = Some(now + CALL_REPEAT);
     }
 

@@ -9,12 +9,15 @@ use crate::call::{
     CallOutput, Caller, Meeting, MeetingParams, Polled, Slot, Writer, own_side, side_of,
 };
 use crate::identity::Identity;
-use crate::limits::{CALL_SURVEY_TIME, MEETING_INTERVAL, STAND_IN_AFTER};
+use crate::limits::{
+    CALL_SURVEY_TIME, MEETING_INTERVAL, RENDEZVOUS_TIMEOUT, RENDEZVOUS_TIMEOUT_EXPIRED,
+    STAND_IN_AFTER,
+};
 use crate::node::{DhtEvent, DhtRequest, PUNCH_FIRST};
 use crate::random::Random;
 use nat::{Observations, Observer, Remote, Side, SocketId, stun};
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use wire::rendezvous::{day, days};
 use wire::{Candidate, Invite, NodeId, call, open};
 
@@ -80,6 +83,15 @@ impl Rendezvous {
             (Some(_), None) => RendezvousStep::Calling,
             (_, Some((_, meeting))) if meeting.search().is_none() => RendezvousStep::Punching,
             (_, Some(_)) => RendezvousStep::Searching,
+        }
+    }
+
+    /// How long to try in all, while no meeting has failed.
+    pub(super) fn time_limit(&self) -> Duration {
+        if self.meeting.is_none() && self.params.unix_s > self.invite.expires_s {
+            RENDEZVOUS_TIMEOUT_EXPIRED
+        } else {
+            RENDEZVOUS_TIMEOUT
         }
     }
 

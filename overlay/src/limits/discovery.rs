@@ -69,6 +69,9 @@ pub const JOINER_DHT_AFTER: Duration = Duration::from_millis(400);
 /// A joiner that has entered the DHT gives up after this long: a round of the slowest listener's
 /// polls, and a meeting.
 pub const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The same while a call has no answer, if the invite has expired by the joiner's clock. That clock
+/// may be fast, and 95 of 100 calls are answered by then.
+pub const RENDEZVOUS_TIMEOUT_EXPIRED: Duration = Duration::from_secs(20);
 /// A peer is absent after this long without an answer and without a reason to expect one. By then
 /// it has ignored six initiations.
 pub const ABSENT_AFTER: Duration = Duration::from_secs(60);

@@ -101,7 +101,8 @@ fn beside_a_reachable_member_a_laptop_seldom_wakes_and_spares_a_metered_link() {
         let hour = world.machines()[Pair::LAPTOP].activity;
         println!("metered: {is_metered}, home is off: {is_home_off}, {hour:?}");
         assert!((hour.wakes as f64) < 0.5 * HOUR.as_secs_f64());
-        assert!(hour.dht_bytes <= if is_metered { 0 } else { 200_000 });
+        let expected = if is_metered { 0..1 } else { 1..200_000 };
+        assert!(expected.contains(&hour.dht_bytes));
     }
 }
 

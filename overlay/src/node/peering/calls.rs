@@ -69,6 +69,7 @@ impl Calls {
     /// Calls all missing peers again, because we may be at another address.
     pub(super) fn handle_move(&mut self, now: Instant) {
         self.called.clear();
+        self.meetings.forget_joiner();
         self.callers.retain(|_, it| now < it.began() + CALL_HURRY);
         self.moved_until = Some(now + ABSENT_AFTER);
     }
@@ -219,9 +220,10 @@ impl Calls {
         slots.into_iter().map(with_interval).collect()
     }
 
-    /// Our running call to this peer, while it has no answer.
-    pub(crate) fn unanswered(&self, node: &NodeId) -> Option<&Caller> {
-        self.callers.get(node).filter(|it| !it.is_answered())
+    /// Whether a whole call has passed since this peer was last connected.
+    pub(crate) fn has_called(&self, node: &NodeId) -> bool {
+        let running = usize::from(self.callers.contains_key(node));
+        self.called.get(node).is_some_and(|it| it.count > running)
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {

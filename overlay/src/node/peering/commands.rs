@@ -410,11 +410,11 @@ impl PeeringQueries<'_> {
         self.node.transport.peers.is_alone()
     }
 
-    /// Whether a missing peer has answered through the DHT, and the two NATs prevent a meeting.
+    /// Whether a call has reached a missing peer or a joiner, and the two NATs prevent a meeting.
     #[must_use]
     pub fn has_called_in_vain(self, now: Instant) -> bool {
-        let mut missing = self.node.transport.peers.missing();
-        missing.any(|peer| peer.is_behind_hopeless_nats(now))
+        let meetings = &self.node.peering.calls.meetings;
+        meetings.has_failed_on_nats(&self.node.transport.peers, now)
     }
 
     /// Whether this machine does without the DHT: it is on a metered link, peers find it

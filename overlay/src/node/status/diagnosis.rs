@@ -9,7 +9,6 @@ mod advice;
 pub use advice::describe_nat;
 
 use super::PeerView;
-use crate::call::Caller;
 use crate::limits::STREAM_PORT;
 use crate::node::LastMeeting;
 use crate::node::StatusQueries;
@@ -90,8 +89,8 @@ pub struct Netcheck {
     pub web_members: Vec<Name>,
     /// An address that is routed on the internet, of an interface or from the configuration.
     pub public_ipv4: Option<IpAddr>,
-    /// The connected peers that are no neighbours, each with the remote of its first hop. Anchors
-    /// come first.
+    /// The connected peers that are no neighbours, each with the remote of its first hop. Those
+    /// without a relay come first, and anchors among them.
     pub distant_peers: Vec<(Name, Remote)>,
     /// One of these peers that has no NAT, and that a dial-back has reached.
     pub open_peer: Option<Name>,
@@ -345,7 +344,8 @@ impl StatusQueries<'_> {
             .filter(|(_, remote)| !remote.address().is_some_and(is_neighbour))
             .collect();
         let topology = self.node.peering.link_states.topology();
-        distant.sort_by_key(|(node, _)| !topology.is_anchor(node));
+        let is_relayed = |node: &NodeId| transport.peers.direct_remote(node).is_none();
+        distant.sort_by_key(|(node, _)| (is_relayed(node), !topology.is_anchor(node)));
         let named = |(node, remote)| (self.node.name_of(&node), remote);
         distant.into_iter().map(named).collect()
     }
@@ -472,14 +472,13 @@ impl StatusQueries<'_> {
             has_anchor: netcheck.is_anchor || !netcheck.anchors.is_empty(),
             has_web_port: !netcheck.web_members.is_empty(),
             addresses: targets.len(),
+            is_called: meeting.is_none() && self.node.peering.calls().has_called(node),
         };
 
         // List what we have tried, and when we try again.
         let (mut attempts, next_handshake) =
             peer.map_or((vec![], None), |peer| handshakes(peer, targets.len(), now));
-        let call = self.node.peering.calls().unanswered(node);
-        attempts.extend(call.map(|call| call_attempt(call, now)));
-        attempts.extend(meeting.map(|meeting| meeting_attempt(meeting, now)));
+        attempts.extend(meeting.map(|meeting| call_attempt(meeting, now)));
         let escalation = peer.map(|peer| &peer.punching.escalation);
         attempts.extend(
             escalation
@@ -610,19 +609,8 @@ fn handshakes(peer: &Peer, addresses: usize, now: Instant) -> (Vec<WhyAttempt>, 
     (attempts, Some(next.saturating_duration_since(now)))
 }
 
-fn call_attempt(call: &Caller, now: Instant) -> WhyAttempt {
-    let took = now.saturating_duration_since(call.began());
-    WhyAttempt {
-        strategy: "call through the DHT".to_owned(),
-        probes: call.writes(),
-        took,
-        result: "no answer yet".to_owned(),
-        ago: took,
-    }
-}
-
 /// The hole punch after a call through the DHT.
-fn meeting_attempt(meeting: &LastMeeting, now: Instant) -> WhyAttempt {
+fn call_attempt(meeting: &LastMeeting, now: Instant) -> WhyAttempt {
     let punch = meeting.search.unwrap_or(nat::Strategy::Plain);
     WhyAttempt {
         strategy: format!("call through the DHT, then {punch}"),

@@ -4,7 +4,8 @@
 use super::lab::{Lab, Store, UNIX_S, any_member, enter_dht, entered, tell};
 use crate::joiner::JoinError;
 use crate::limits::{
-    CALL_AGE_MAX_S, ENROLMENT_LIFE, ENROLMENT_TIMEOUT, MEETING_TIME, RENDEZVOUS_TIMEOUT,
+    CALL_AGE_MAX_S, CALL_TIME, ENROLMENT_LIFE, ENROLMENT_TIMEOUT, MEETING_TIME, RENDEZVOUS_TIMEOUT,
+    RENDEZVOUS_TIMEOUT_EXPIRED,
 };
 use crate::{DhtEvent, DhtRequest, Identity, RendezvousParams};
 use nat::Remote;
@@ -160,17 +161,41 @@ fn a_joiner_says_how_far_it_has_got() {
 }
 
 #[test]
-fn why_lists_a_call_that_has_no_answer() {
+fn why_says_that_a_whole_call_has_had_no_answer() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[1].is_up = false;
     lab.run(60 * SECOND);
     enter_dht(&mut lab);
-    lab.run(20 * SECOND);
 
-    let why = lab.machines[0].node.status().why(&lab.id(1), lab.now);
-    let mut attempts = why.unwrap().attempts.into_iter();
-    let call = attempts.find(|it| it.strategy == "call through the DHT");
-    assert!(call.is_some_and(|it| it.probes > 1));
+    for (time, is_called) in [
+        (CALL_TIME / 2, false),
+        (CALL_TIME, true),
+        (20 * CALL_TIME, true),
+    ] {
+        lab.run(time);
+        let why = lab.machines[0].node.status().why(&lab.id(1), lab.now);
+        let reason = why.unwrap().reason.to_string();
+        assert_eq!(
+            reason.contains("nor through the DHT"),
+            is_called,
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn the_call_of_an_expired_invite_ends_early() {
+    let (mut lab, invite) = moved();
+    let expires_s = lab.unix_s() - 1;
+    let late = apply(
+        &mut lab,
+        &Invite {
+            expires_s,
+            ..invite
+        },
+    );
+    lab.run(RENDEZVOUS_TIMEOUT_EXPIRED + SECOND);
+    assert_eq!(lab.refusal_of(late), JoinError::NoRendezvous);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Runs a [`Meeting`] with each node whose call or answer we have read, until it is connected.
 
 use crate::call::{CallOutput, Meeting, MeetingParams, Slot, side_of};
-use crate::limits::{MEETINGS_MAX, SEARCH_RATE};
+use crate::limits::{MEETING_MEMORY, MEETINGS_MAX, SEARCH_RATE};
 use crate::node::KnockToken;
 use crate::node::peering::Context;
 use crate::node::peering::punching::Puncher;
@@ -21,6 +21,8 @@ pub(crate) struct Meetings {
     pub(crate) token: KnockToken,
     running: BTreeMap<NodeId, Meeting>,
     searches: TokenBucket,
+    /// The latest joiner whose meeting has failed because of the two NATs, and when.
+    hopeless_joiner: Option<(NodeId, Instant)>,
 }
 
 /// The latest meeting with a peer that is still missing.
@@ -126,10 +128,25 @@ impl Meetings {
                     was_hopeless: meeting.is_hopeless() && (is_over || has_failed_before),
                 });
             }
+            if is_over && meeting.is_hopeless() && peers.get(&node).is_none() {
+                self.hopeless_joiner = Some((node, now));
+            }
             if is_over {
                 self.end(&node, puncher, now);
             }
         }
+    }
+
+    /// Whether the two NATs have recently prevented a meeting with a node that is still missing.
+    pub(in crate::node::peering) fn has_failed_on_nats(&self, peers: &Peers, now: Instant) -> bool {
+        let is_missing = |(node, at)| peers.get(&node).is_none() && now < at + MEETING_MEMORY;
+        self.hopeless_joiner.is_some_and(is_missing)
+            || peers.missing().any(|it| it.is_behind_hopeless_nats(now))
+    }
+
+    /// We may be behind another NAT now.
+    pub(super) fn forget_joiner(&mut self) {
+        self.hopeless_joiner = None;
     }
 
     fn end(&mut self, node: &NodeId, puncher: &mut Puncher, now: Instant) {

@@ -41,6 +41,8 @@ pub(super) struct Situation<'a> {
     pub(super) has_web_port: bool,
     /// Number of addresses at which the peer may be dialled.
     pub(super) addresses: usize,
+    /// Whether a call through the DHT has had no answer. No NAT can be the cause of that.
+    pub(super) is_called: bool,
 }
 
 /// Behaviour of a NAT or firewall towards a peer that wants to connect.
@@ -117,6 +119,16 @@ fn prospects(ours: &Side, theirs: &Side) -> Prospects {
     }
 }
 
+impl Situation<'_> {
+    fn prospects(&self) -> Prospects {
+        if self.is_called {
+            Prospects::Unknown
+        } else {
+            prospects(&self.ours, &self.theirs)
+        }
+    }
+}
+
 /// Describes a NAT or firewall.
 #[must_use]
 pub fn describe_nat(profile: &NatProfile) -> &'static str {
@@ -155,6 +167,7 @@ pub(super) fn reason(situation: &Situation<'_>) -> PathReason {
         ours,
         theirs,
         addresses,
+        is_called,
         ..
     } = *situation;
     let peer = peer.to_string();
@@ -176,10 +189,14 @@ pub(super) fn reason(situation: &Situation<'_>) -> PathReason {
         return PathReason::UdpBlockedThere { peer };
     }
 
-    match prospects(&ours, &theirs) {
+    match situation.prospects() {
         Prospects::Hopeless => PathReason::HardNats,
         Prospects::Unknown | Prospects::Plain | Prospects::Search if *path == PathView::None => {
-            PathReason::Unanswered { peer, addresses }
+            PathReason::Unanswered {
+                peer,
+                addresses,
+                is_called,
+            }
         }
         Prospects::Unknown => PathReason::NatsUnknown,
         Prospects::Search => PathReason::PortSearch,
@@ -229,7 +246,7 @@ pub(super) fn advise(situation: &Situation<'_>) -> Vec<PathAdvice> {
         return advice;
     }
 
-    let prospects = prospects(&ours, &theirs);
+    let prospects = situation.prospects();
     let is_unanswered = *path == PathView::None && prospects != Prospects::Hopeless;
     if is_unanswered {
         advice.push(PathAdvice::CheckPeer { peer: peer() });

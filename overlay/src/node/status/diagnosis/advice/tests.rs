@@ -103,6 +103,7 @@ fn said(path: &PathView, ours: Side, theirs: Side) -> (String, Vec<String>) {
         PeerState::Connected
     };
     let situation = Situation {
+        is_called: false,
         peer: &peer,
         path,
         state,
@@ -283,6 +284,7 @@ fn the_first_advice_for_a_silent_peer_is_to_check_that_it_is_up() {
     );
     let peer = name();
     let alone = Situation {
+        is_called: false,
         peer: &peer,
         path: &PathView::None,
         state: PeerState::Offline,
@@ -304,6 +306,7 @@ fn the_first_advice_for_a_silent_peer_is_to_check_that_it_is_up() {
 fn the_only_advice_for_a_removed_node_is_a_new_invite() {
     let peer = name();
     let removed = Situation {
+        is_called: false,
         peer: &peer,
         path: &PathView::None,
         state: PeerState::Revoked,
