@@ -87,6 +87,8 @@ pub(super) async fn enrol(
     }
 
     loop {
+        let on_url = |url: &StreamUrl| steps.report(Progress::Dialling(url.clone()));
+        io.begin_fallbacks(&mut joiner, on_url);
         steps.follow(&joiner, clock::now());
         match joiner.poll_output(clock::now()) {
             JoinOutput::Transmit { remote, bytes } => {
@@ -124,9 +126,6 @@ pub(super) async fn enrol(
                 return Err(silence::explain(error, &circumstances));
             }
             JoinOutput::Wait(until) => {
-                io.begin_fallbacks(&mut joiner, |url| {
-                    steps.report(Progress::Dialling(url.clone()))
-                });
                 if io.rendezvous.poll(&mut joiner) {
                     // The joiner has new outputs, and `until` is outdated.
                     continue;

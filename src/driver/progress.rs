@@ -8,7 +8,6 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use overlay::limits::RENDEZVOUS_TIMEOUT;
 use overlay::{Joiner, RendezvousStep};
 
 /// Interval between reports that there is no answer yet.
@@ -31,6 +30,8 @@ pub enum Progress {
     AskingDht,
     /// It has called the issuer there, and tries for this long in all.
     Calling(Duration),
+    /// The call was answered, but no path has opened. It calls again, until this limit.
+    CallingAgain(Duration),
     /// The call was answered, and both machines punch a hole.
     Punching,
     /// One of them searches for the other's port.
@@ -57,6 +58,13 @@ impl fmt::Display for Progress {
                 let limit = limit.as_secs();
                 write!(f, "calling through the DHT, for up to {limit} s …")
             }
+            Self::CallingAgain(limit) => {
+                let limit = limit.as_secs();
+                write!(
+                    f,
+                    "no path yet; calling again, for up to {limit} s in all …"
+                )
+            }
             Self::Punching => {
                 f.write_str("the call was answered; opening a path through the NATs …")
             }
@@ -79,6 +87,9 @@ pub(super) struct Steps<F> {
     started: Instant,
     /// When to report that there is no answer; `None` after the first answer.
     next_wait: Option<Instant>,
+    /// The latest step through the DHT, and whether a call was ever answered.
+    step: Option<RendezvousStep>,
+    has_answer: bool,
 }
 
 impl<F: FnMut(&Progress)> Steps<F> {
@@ -88,6 +99,8 @@ impl<F: FnMut(&Progress)> Steps<F> {
             reported: BTreeSet::new(),
             started: now,
             next_wait: Some(now + STILL_WAITING_INTERVAL),
+            step: None,
+            has_answer: false,
         }
     }
 
@@ -108,18 +121,25 @@ impl<F: FnMut(&Progress)> Steps<F> {
         if let Some(address) = joiner.answered_by().and_then(|remote| remote.address()) {
             return self.answered(address);
         }
-        let limit = joiner.time_limit();
-        let step = joiner
-            .rendezvous_step()
-            .filter(|_| self.next_wait.is_some());
-        match step {
-            None => {}
-            Some(RendezvousStep::Entering) => self.report(Progress::AskingDht),
-            Some(RendezvousStep::Calling) => self.report(Progress::Calling(RENDEZVOUS_TIMEOUT)),
-            Some(RendezvousStep::Punching) => self.report(Progress::Punching),
-            Some(RendezvousStep::Searching) => self.report(Progress::SearchingPort),
+        if self.next_wait.is_some() {
+            self.searching(joiner.rendezvous_step(), joiner.time_limit(), now);
         }
-        if step < Some(RendezvousStep::Punching) {
+    }
+
+    /// Reports each change of the step through the DHT, and the silence before an answer.
+    fn searching(&mut self, step: Option<RendezvousStep>, limit: Duration, now: Instant) {
+        if let Some(new) = step.filter(|_| step != self.step) {
+            self.repeat(&match new {
+                RendezvousStep::Entering => Progress::AskingDht,
+                RendezvousStep::Calling if self.has_answer => Progress::CallingAgain(limit),
+                RendezvousStep::Calling => Progress::Calling(limit),
+                RendezvousStep::Punching => Progress::Punching,
+                RendezvousStep::Searching => Progress::SearchingPort,
+            });
+        }
+        self.step = step;
+        self.has_answer |= step >= Some(RendezvousStep::Punching);
+        if !self.has_answer {
             self.waiting(limit, now);
         }
     }
@@ -178,6 +198,28 @@ mod tests {
                 "no answer after 10 s of at most 20 s …",
                 "192.0.2.2:7 answered",
             ]
+        );
+    }
+
+    #[test]
+    fn a_failed_punch_is_not_reported_as_silence() {
+        use RendezvousStep::{Calling, Punching};
+        let mut reported = vec![];
+        let (start, limit) = (clock::now(), Duration::from_secs(120));
+        let mut steps = Steps::new(|step: &Progress| reported.push(step.clone()), start);
+        for (s, step) in [
+            (1, Calling),
+            (2, Calling),
+            (3, Punching),
+            (40, Calling),
+            (50, Punching),
+        ] {
+            steps.searching(Some(step), limit, start + Duration::from_secs(s));
+        }
+        let (first, again) = (Progress::Calling(limit), Progress::CallingAgain(limit));
+        assert_eq!(
+            reported,
+            [first, Progress::Punching, again, Progress::Punching]
         );
     }
 

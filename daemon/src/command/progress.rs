@@ -52,7 +52,10 @@ impl<'w> ProgressLine<'w> {
             self.write(&format!("{title} …\n"));
         } else if matches!(
             step,
-            Progress::Calling(_) | Progress::Punching | Progress::SearchingPort
+            Progress::Calling(_)
+                | Progress::CallingAgain(_)
+                | Progress::Punching
+                | Progress::SearchingPort
         ) {
             self.write(&format!("{title}: {step}\n"));
         }

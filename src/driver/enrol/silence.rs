@@ -19,7 +19,7 @@ pub(crate) struct Unanswered {
 
 /// An invite that has expired this many seconds ago.
 #[derive(Debug, thiserror::Error)]
-#[error("this invite expired {} min ago by this machine's clock", .0.div_ceil(60))]
+#[error("this invite expired {} ago by this machine's clock", wire::rough_time(*.0))]
 pub(crate) struct ExpiredInvite(pub(in crate::driver) u64);
 
 /// The result of the attempts over TCP.
@@ -64,9 +64,7 @@ pub(super) fn explain(error: JoinError, circumstances: &Circumstances<'_>) -> an
             );
         }
         // Nobody listens for the calls of an expired invite.
-        JoinError::NoAnswer | JoinError::NoRendezvous
-            if let Some(late_s) = circumstances.late_s =>
-        {
+        JoinError::NoRendezvous if let Some(late_s) = circumstances.late_s => {
             return ExpiredInvite(late_s).into();
         }
         // UDP leaves this network, so the cause is probably at the other end.
@@ -77,7 +75,10 @@ pub(super) fn explain(error: JoinError, circumstances: &Circumstances<'_>) -> an
             ),
             "run `hopmesh invite list` and `hopmesh status` there",
         ),
-        JoinError::NoAnswer => explain_silence(circumstances),
+        JoinError::NoAnswer => {
+            let source_for = |remote: SocketAddr| source_towards(remote.ip());
+            explain_silence(circumstances, source_for)
+        }
         JoinError::Refused(_)
         | JoinError::Unusable
         | JoinError::Login(_)
@@ -88,11 +89,23 @@ pub(super) fn explain(error: JoinError, circumstances: &Circumstances<'_>) -> an
     Unanswered { cause, remedy }.into()
 }
 
-/// The cause and the remedy if neither an address nor the DHT has answered.
-fn explain_silence(circumstances: &Circumstances<'_>) -> (String, &'static str) {
+/// The cause and the remedy if neither an address nor the DHT has answered. `source_for` returns our
+/// address on the way to another, if there is a route.
+fn explain_silence(
+    circumstances: &Circumstances<'_>,
+    source_for: impl Fn(SocketAddr) -> Option<IpAddr>,
+) -> (String, &'static str) {
     let addresses = circumstances.addresses.iter();
     let addresses = Vec::from_iter(addresses.map(Candidate::socket_address));
-    let source_for = |remote: SocketAddr| source_towards(remote.ip());
+    let is_unrouted = |it: &SocketAddr| source_for(*it).is_none();
+    let has_public = addresses
+        .iter()
+        .any(|it| it.is_ipv4() && is_internet(it.ip()));
+    if has_public && addresses.iter().all(is_unrouted) && circumstances.streams.failure.is_none() {
+        let cause = "no answer, because this machine has no route to the internet";
+        return (cause.to_owned(), "connect it, and try again");
+    }
+
     let remedy = if circumstances.has_dht {
         "`hopmesh status` on the inviting machine shows what to do there"
     } else {
@@ -102,7 +115,6 @@ fn explain_silence(circumstances: &Circumstances<'_>) -> (String, &'static str) 
     (cause, remedy)
 }
 
-/// `source_for` returns our address on the way to another, if there is a route.
 fn describe(
     addresses: &[SocketAddr],
     streams: &Streams,
@@ -142,8 +154,6 @@ fn describe(
             "no answer at {first}: probably the inviting machine is off, or is in another network \
              with the same private addresses, or its firewall drops UDP port {ports}"
         )
-    } else if addresses.iter().any(|it| it.is_ipv4() && is_public(it)) {
-        "no answer, because this machine has no route to the internet".to_owned()
     } else {
         format!(
             "no answer: the invite has only addresses that this machine cannot reach from here, \
@@ -165,16 +175,26 @@ mod tests {
 
     /// The text on a machine that has only this IPv4 address.
     fn text(own: Option<&str>, addresses: &[&str]) -> String {
-        let addresses: Vec<SocketAddr> = addresses.iter().map(|it| it.parse().unwrap()).collect();
+        let candidate = |it: &&str| Candidate::new(it.parse().unwrap()).unwrap();
+        let circumstances = Circumstances {
+            addresses: &Vec::from_iter(addresses.iter().map(candidate)),
+            ..Circumstances::default()
+        };
         let source_for = |to: SocketAddr| own.filter(|_| to.is_ipv4())?.parse().ok();
-        describe(&addresses, &Streams::default(), source_for)
+        let (cause, remedy) = explain_silence(&circumstances, source_for);
+        format!("{cause}: {remedy}")
     }
 
     #[test]
-    fn an_expiry_explains_only_silence_and_a_dht_that_is_off_is_named() {
+    fn an_expiry_explains_only_an_unanswered_call_and_a_dht_that_is_off_is_named() {
         for (error, has_dht, late_s, part) in [
-            (JoinError::NoRendezvous, true, Some(30), "expired 1 min ago"),
-            (JoinError::NoAnswer, false, Some(200), "expired 4 min ago"),
+            (
+                JoinError::NoRendezvous,
+                true,
+                Some(30),
+                "expired 30 seconds ago",
+            ),
+            (JoinError::NoAnswer, true, Some(30), "no address"),
             (JoinError::HardNats, true, Some(30), "enable IPv6"),
             (JoinError::NoRendezvous, true, None, "used or cancelled"),
             (JoinError::NoAnswer, false, None, "set `dht.enabled`"),
@@ -206,6 +226,8 @@ mod tests {
         assert!(!elsewhere.contains("firewall"), "{elsewhere}");
         assert!(text(home, &local).contains("firewall drops UDP port 41820"));
         assert!(text(cafe, &public).starts_with("no answer: probably a firewall"));
-        assert!(text(None, &public).contains("no route"));
+        assert!(
+            text(None, &public).ends_with("no route to the internet: connect it, and try again")
+        );
     }
 }

@@ -57,7 +57,7 @@ const PEER: Change = |it, _| connect(it, Remote::udp("198.51.100.1:7".parse().un
 const NEIGHBOUR: Change = |it, _| it.has_peer = true;
 const SILENT: Change = |it, _| it.silent_peers = vec!["b".parse().unwrap()];
 const DIAL_BACK: Change = |it, _| it.profile.filtering = Dependence::AddressDependent;
-const CALLER: Change = |_, it| it.has_arrival = true;
+const ARRIVAL: Change = |_, it| it.has_arrival = true;
 const MOBILE: Change = |_, it| it.is_mobile = true;
 const MEMBER: Change = |view, it| {
     (view.is_entrance, view.waits_for_others, it.is_server) = (false, false, false);
@@ -80,7 +80,7 @@ fn each_situation_has_its_code() {
         (&[DHT, PEER, DIAL_BACK], "no-known-port"),
         (&[MAPPED, DIAL_BACK], "port-mapped"),
         (&[MAPPED, PEER, DIAL_BACK], "dialled"),
-        (&[PEER, CALLER], "dialled"),
+        (&[PEER, ARRIVAL], "dialled"),
         (&[MEMBER], "connecting"),
         (&[MEMBER, NEIGHBOUR], "only-local-peers"),
         (&[MEMBER, PEER], "maybe-punched"),
