@@ -44,6 +44,16 @@ impl crate::OutsideAccess {
         let text = format!("{} {}", self.summary, self.next_step);
         text.trim_end().to_owned()
     }
+
+    /// The text for somebody who adds a machine. While machines can meet, no step is needed.
+    #[must_use]
+    pub fn text_for_machines(&self) -> String {
+        if self.can_meet {
+            self.summary.clone()
+        } else {
+            self.text()
+        }
+    }
 }
 
 impl crate::StatusReply {
@@ -103,6 +113,17 @@ mod tests {
             is_permanent: true,
             is_optional: false,
             is_tcp_only,
+        }
+    }
+
+    #[test]
+    fn who_adds_a_machine_is_told_to_forward_a_port_only_if_machines_cannot_meet() {
+        for can_meet in [false, true] {
+            let (port, is_hard_nat) = (7, false);
+            let access = OutsideAccess::NoKnownPort { port, is_hard_nat };
+            let message = crate::OutsideAccess::from(&Outside { access, can_meet });
+            assert!(message.text().contains("forward"));
+            assert_ne!(message.text_for_machines().contains("forward"), can_meet);
         }
     }
 

@@ -93,7 +93,12 @@ struct WhyWithAccess<'a> {
 }
 
 fn netcheck_lines(reply: &NetcheckReply, program: &str, screen: Screen) -> Vec<Line> {
-    let mut lines = text::outside(reply.outside.as_ref(), program, screen);
+    let mut lines = text::outside(
+        reply.outside.as_ref(),
+        api::OutsideAccess::text,
+        program,
+        screen,
+    );
     for problem in &reply.problems {
         lines.extend(text::problem(problem, screen));
     }

@@ -170,7 +170,12 @@ pub(super) fn print(
         );
     }
 
-    let outside = text::outside(reply.outside.as_ref(), &context.program(), context.screen);
+    let outside = text::outside(
+        reply.outside.as_ref(),
+        api::OutsideAccess::text_for_machines,
+        &context.program(),
+        context.screen,
+    );
     if !context.screen.is_terminal {
         if !context.json() {
             for line in outside {

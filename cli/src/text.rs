@@ -165,6 +165,7 @@ pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: 
 /// Formats the verdict on reachability as a paragraph. An older daemon has none.
 pub(super) fn outside(
     access: Option<&api::OutsideAccess>,
+    text_of: fn(&api::OutsideAccess) -> String,
     program: &str,
     screen: Screen,
 ) -> Vec<Line> {
@@ -176,7 +177,7 @@ pub(super) fn outside(
         api::OutsideVerdict::Unreachable => Tone::Warning,
         api::OutsideVerdict::DhtOnly | api::OutsideVerdict::Unspecified => Tone::Plain,
     };
-    let text = clean(&hint::adapt(&access.text(), program));
+    let text = clean(&hint::adapt(&text_of(access), program));
     let lines = wrap(&text, screen.columns).into_iter();
     lines.map(|line| screen.line(tone, &line)).collect()
 }

@@ -135,7 +135,7 @@ pub fn announce(
         let text = if outside.code == "firewall-drops" {
             outside.summary
         } else {
-            outside.text()
+            outside.text_for_machines()
         };
         let text = hint::adapt(&text, &context.program());
         context.print_line("")?;
