@@ -3,8 +3,8 @@
 use std::time::Duration;
 use wire::limiter::Rate;
 
-/// Interval at which a listener polls its slot. A poll takes about 500 bytes, so 14 MB a day.
-pub const LISTEN_INTERVAL: Duration = Duration::from_secs(3);
+/// Interval at which a listener polls its slot. A poll takes about 500 bytes, so 13 MB a day.
+pub const LISTEN_INTERVAL: Duration = Duration::from_millis(3250);
 /// The same for joiners whom a reachable member normally introduces, and on a metered link.
 pub const LISTEN_INTERVAL_SLOW: Duration = Duration::from_secs(15);
 /// The same while a call or an answer is expected at any moment...
