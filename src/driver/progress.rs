@@ -79,7 +79,7 @@ impl fmt::Display for Progress {
     }
 }
 
-/// Reports the steps of one enrolment, each only once.
+/// Reports the steps of one enrolment: each request once, and each change of the step in the DHT.
 pub(super) struct Steps<F> {
     on_progress: F,
     /// This set stays small: the addresses and URLs are those of an invite, and one that answered.
@@ -87,8 +87,9 @@ pub(super) struct Steps<F> {
     started: Instant,
     /// When to report that there is no answer; `None` after the first answer.
     next_wait: Option<Instant>,
-    /// The latest step through the DHT, and whether a call was ever answered.
+    /// The latest step through the DHT.
     step: Option<RendezvousStep>,
+    /// Whether a call was ever answered.
     has_answer: bool,
 }
 

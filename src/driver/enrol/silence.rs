@@ -33,7 +33,7 @@ pub(super) struct Streams {
     pub(super) lacks_proxy: bool,
 }
 
-/// What is known of a failed enrolment, beside its error.
+/// The facts that explain a failed enrolment, beside its error.
 #[derive(Debug, Default)]
 pub(super) struct Circumstances<'a> {
     /// The addresses that were tried.
@@ -63,7 +63,7 @@ pub(super) fn explain(error: JoinError, circumstances: &Circumstances<'_>) -> an
                  must reach an address in the link. If the link is old, ask for a new one"
             );
         }
-        // Nobody listens for the calls of an expired invite.
+        // An issuer answers no call with an expired invite.
         JoinError::NoRendezvous if let Some(late_s) = circumstances.late_s => {
             return ExpiredInvite(late_s).into();
         }
@@ -97,36 +97,23 @@ fn explain_silence(
 ) -> (String, &'static str) {
     let addresses = circumstances.addresses.iter();
     let addresses = Vec::from_iter(addresses.map(Candidate::socket_address));
-    let is_unrouted = |it: &SocketAddr| source_for(*it).is_none();
-    let has_public = addresses
-        .iter()
-        .any(|it| it.is_ipv4() && is_internet(it.ip()));
-    if has_public && addresses.iter().all(is_unrouted) && circumstances.streams.failure.is_none() {
-        let cause = "no answer, because this machine has no route to the internet";
-        return (cause.to_owned(), "connect it, and try again");
-    }
-
+    let streams = &circumstances.streams;
     let remedy = if circumstances.has_dht {
         "`hopmesh status` on the inviting machine shows what to do there"
     } else {
         "set `dht.enabled`, or run `hopmesh status` on the inviting machine"
     };
-    let cause = describe(&addresses, &circumstances.streams, source_for);
-    (cause, remedy)
-}
 
-fn describe(
-    addresses: &[SocketAddr],
-    streams: &Streams,
-    source_for: impl Fn(SocketAddr) -> Option<IpAddr>,
-) -> String {
     if let Some(failure) = &streams.failure {
-        return format!("{failure}. There was no answer over UDP either");
+        return (
+            format!("{failure}. There was no answer over UDP either"),
+            remedy,
+        );
     }
     let Some(first) = addresses.iter().min_by_key(|it| it.is_ipv6()) else {
-        return "no answer, and no address of the inviting machine was found: check that it is \
-                running"
-            .to_owned();
+        let cause = "no answer, and no address of the inviting machine was found: check that it is \
+                     running";
+        return (cause.to_owned(), remedy);
     };
 
     let is_nearby = |address: &SocketAddr| {
@@ -138,7 +125,7 @@ fn describe(
     let ports: BTreeSet<String> = addresses.iter().map(|it| it.port().to_string()).collect();
     let ports = Vec::from_iter(ports).join(" or ");
 
-    if addresses.iter().any(|it| is_public(it) && has_route(it)) {
+    let cause = if addresses.iter().any(|it| is_public(it) && has_route(it)) {
         let web = match (streams.lacks_url, streams.lacks_proxy) {
             (true, true) => WEB_WITH_URL_AND_PROXY,
             (true, false) => WEB_WITH_URL,
@@ -154,6 +141,9 @@ fn describe(
             "no answer at {first}: probably the inviting machine is off, or is in another network \
              with the same private addresses, or its firewall drops UDP port {ports}"
         )
+    } else if addresses.iter().any(|it| it.is_ipv4() && is_public(it)) {
+        let cause = "no answer, because this machine has no route to the internet";
+        return (cause.to_owned(), "connect it, and try again");
     } else {
         format!(
             "no answer: the invite has only addresses that this machine cannot reach from here, \
@@ -161,7 +151,8 @@ fn describe(
              the inviting machine reachable and create a new invite",
             first.ip()
         )
-    }
+    };
+    (cause, remedy)
 }
 
 const WEB_WITH_URL_AND_PROXY: &str = ". If this network allows only the web, a member needs \
