@@ -512,3 +512,21 @@ fn a_configured_service_is_not_proxied_without_consent() {
     assert!(a.enter(|| TcpStream::connect((own, 81))).is_ok());
     assert!(a.enter(|| TcpStream::connect((own, 80))).is_err());
 }
+
+#[test]
+fn as_many_loopback_servers_work_as_a_machine_can_proxy() {
+    let lab = Lab::new();
+    let (a, server, b, _) = lab.pair();
+    let ports = 3000..3032;
+    let listen = |port| a.enter(|| TcpListener::bind(("127.0.0.1", port)).unwrap());
+    let _listeners = Vec::from_iter(ports.clone().map(listen));
+    for port in ports.clone() {
+        a.json(&["publish", &format!("s{port}"), "--port", &port.to_string()]);
+    }
+
+    for port in ports {
+        wait_until(&format!("port {port} answers"), DEADLINE, || {
+            b.enter(|| TcpStream::connect((server.v4, port)).ok())
+        });
+    }
+}

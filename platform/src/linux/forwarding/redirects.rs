@@ -116,12 +116,9 @@ fn redirect_services(redirects: &[ServiceRedirect]) -> String {
 }
 
 /// Every packet of the machine passes the chains that redirect, so the first rule ends them for all
-/// other ports.
+/// other ports. It uses a set, because the kernel limits the number of expressions in a rule.
 fn skip_other_ports(field: &str, ports: impl Iterator<Item = u16>) -> String {
     let ports: BTreeSet<u16> = ports.collect();
-    let others: Vec<String> = ports
-        .iter()
-        .map(|port| format!("th {field} != {port}"))
-        .collect();
-    format!("{} accept", others.join(" "))
+    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+    format!("th {field} != {{ {} }} accept", ports.join(", "))
 }
