@@ -6,6 +6,7 @@ use std::error::Error;
 use std::fmt;
 
 use overlay::CommandError;
+use policy::dns::DnsError;
 
 use crate::host::RequestError;
 use crate::store::StoreError;
@@ -44,6 +45,8 @@ pub enum CallErrorKind {
     NeedsRootKey,
     /// The call needs an access policy, and no admin has set one.
     NeedsPolicy,
+    /// The call rests on something that has changed since the caller saw it.
+    Outdated,
     /// No response arrived in time.
     Timeout,
     /// A limit is reached.
@@ -162,26 +165,31 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchUser(_)
         | CommandError::NoSuchWorkload(_)
+        | CommandError::Dns(DnsError::NotFound)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry
         | CommandError::LoanTooLong
         | CommandError::TooManyServices
         | CommandError::PolicyTooLong
         | CommandError::TooManyTags
+        | CommandError::TooManyTagsInInvite
         | CommandError::Uses
         | CommandError::AdminDays { .. }
         | CommandError::SingleUse
         | CommandError::OwnerTerms
         | CommandError::Sso(_)
         | CommandError::Prefix(_) => CallErrorKind::InvalidArgument,
-        CommandError::UserExists(_) | CommandError::FormerUser(_) => CallErrorKind::Exists,
+        CommandError::UserExists(_)
+        | CommandError::FormerUser(_)
+        | CommandError::Dns(DnsError::Alias(_)) => CallErrorKind::Exists,
+        CommandError::PolicyChanged => CallErrorKind::Outdated,
         CommandError::PolicyNeeded => CallErrorKind::NeedsPolicy,
         CommandError::NoAdminAnswers | CommandError::HostSilent(_) => CallErrorKind::Timeout,
         CommandError::OwnerBlocked(_)
         | CommandError::NotRoot
         | CommandError::RootKeyElsewhere(_) => CallErrorKind::NeedsRootKey,
         CommandError::NotAdmin
-        | CommandError::NotWaiting(_)
+        | CommandError::NoAdminOnline
         | CommandError::NoRootCopy
         | CommandError::NoRootKeyStored
         | CommandError::LedgerFull

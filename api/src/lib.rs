@@ -27,7 +27,7 @@ mod generated {
 pub use connect::{Client, ConnectError, connect};
 pub use generated::*;
 pub use json::Named;
-pub use metadata::{Metadata, ROOT_KEY, SUDO_USER};
+pub use metadata::{CHANGED, Metadata, ROOT_KEY, SUDO_USER, UNSAVED};
 pub use platform::descriptors::{DescriptorStream, Descriptors};
 pub use problem::LEDGER_DAMAGE;
 pub use problems::{ERROR_LINE, NEEDS_POLICY, NEEDS_ROOT_KEY};

@@ -1,4 +1,4 @@
-//! The gRPC metadata that a client adds to its requests.
+//! The gRPC metadata of requests and replies.
 
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -12,6 +12,13 @@ pub const SUDO_USER: &str = "hopmesh-sudo-user";
 /// daemon uses it for that request, and never writes it to disk. It keeps the key in memory for ten
 /// more seconds, only to sign the certificates and address pools of admins.
 pub const ROOT_KEY: &str = "hopmesh-root-key";
+
+/// The key in the metadata of the reply to a call that can change something. Its value is `true`,
+/// `false`, or [`UNSAVED`].
+pub const CHANGED: &str = "hopmesh-changed";
+
+/// The value of [`CHANGED`] for a removal that applies, although the disk has not accepted it yet.
+pub const UNSAVED: &str = "unsaved";
 
 /// Adds [`SUDO_USER`] and [`ROOT_KEY`] to each request, as far as they apply.
 #[derive(Debug, Clone)]

@@ -69,6 +69,7 @@ impl Command {
                             machine,
                             add,
                             remove,
+                            further_machines: vec![],
                         };
                         client.policy().change_tags(request).await
                     }

@@ -63,6 +63,7 @@ impl Cert {
 
         // The user runs this every week, but the node renews the certificate only every month.
         let is_changed = !has_content(&certificate_file, &chain) || !has_content(&key_file, &key);
+        context.changes.note(is_changed);
         if is_changed {
             write(&self.dir, (&certificate_file, &chain), (&key_file, &key)).map_err(|error| {
                 Failure::Failed(format!(

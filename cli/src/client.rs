@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::{Client, ConnectError, StatusReply};
-use cmdline::{Context, Failure};
+pub(super) use cmdline::failure::describe;
+use cmdline::failure::{NOT_RUNNING, PERMISSION_DENIED};
+use cmdline::{Changes, Context, Failure};
 use platform::advice::{BECOME_OPERATOR, ROOT, SUDO};
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
@@ -34,21 +36,21 @@ pub(super) fn call<R>(
     Ok(Daemon::reach(context)?.call(request)?)
 }
 
-/// The message for an error that the daemon has returned.
-pub(super) fn describe(error: &Status) -> String {
-    let is_outdated = error.code() == Code::Unimplemented;
-    if is_outdated {
-        cmdline::failure::OUTDATED_DAEMON
-    } else {
-        error.message()
+/// Notes what the daemon says about the effect of a call, and returns the reply.
+pub(super) fn note_effect<R>(response: Response<R>, changes: &Changes) -> R {
+    match response.metadata().get(api::CHANGED) {
+        Some(value) if value == api::UNSAVED => changes.note_unsaved(),
+        Some(value) => changes.note(value == "true"),
+        None => {}
     }
-    .to_owned()
+    response.into_inner()
 }
 
 /// A connection to the daemon.
 pub(super) struct Daemon {
     pub(super) runtime: Runtime,
     pub(super) client: Client,
+    changes: Changes,
 }
 
 impl Daemon {
@@ -82,10 +84,13 @@ impl Daemon {
                 advice += &format!(", or choose another with --network ({})", others.join(", "));
             }
 
-            Failure::Failed(format!(
-                "no daemon is running for network {}: {advice}",
-                context.network()
-            ))
+            Failure::Coded(
+                NOT_RUNNING,
+                format!(
+                    "no daemon is running for network {}: {advice}",
+                    context.network()
+                ),
+            )
         })
     }
 
@@ -95,9 +100,10 @@ impl Daemon {
         match Self::connect(context)? {
             Ok(daemon) => Ok(Some(daemon)),
             Err(ConnectError::NoDaemon) => Ok(None),
-            Err(ConnectError::NotPermitted) => {
-                Err(Failure::Failed(not_permitted(context.network())))
-            }
+            Err(ConnectError::NotPermitted) => Err(Failure::Coded(
+                PERMISSION_DENIED,
+                not_permitted(context.network()),
+            )),
             Err(error @ ConnectError::Os(_)) => Err(Failure::Failed(error.to_string())),
         }
     }
@@ -109,7 +115,11 @@ impl Daemon {
             .build()
             .map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
         let connected = runtime.block_on(api::connect(&context.paths.socket));
-        Ok(connected.map(|client| Self { runtime, client }))
+        Ok(connected.map(|client| Self {
+            runtime,
+            client,
+            changes: context.changes.clone(),
+        }))
     }
 
     /// Sends one request and waits for the response.
@@ -131,7 +141,7 @@ impl Daemon {
             .block_on(async { tokio::time::timeout(timeout, request(&self.client)).await });
         answer
             .map_err(|_| Status::unavailable(NO_ANSWER))?
-            .map(Response::into_inner)
+            .map(|response| note_effect(response, &self.changes))
     }
 
     pub(super) fn status(&self) -> Result<StatusReply, Status> {
@@ -240,7 +250,7 @@ impl Reconnecting {
 
     fn gone(&self) -> String {
         format!(
-            "the daemon of network {} is not running: waiting for it",
+            "the daemon of network {} is not running: waiting for it (`sudo hopmesh up` starts it)",
             self.network
         )
     }

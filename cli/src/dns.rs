@@ -38,6 +38,9 @@ enum Command {
         kind: String,
         /// An address, a name, or one line of text
         value: String,
+        /// Replace the records that the name has
+        #[arg(long)]
+        replace: bool,
     },
     /// Remove the records of a name, or the forwarding of a domain (admins only)
     #[command(after_help = "Example:\n  \
@@ -98,10 +101,20 @@ impl Dns {
 
         let reply = client::call(context, async |client| match command {
             Command::List => client.dns().list(api::ListDnsRequest {}).await,
-            Command::Add { name, kind, value } => {
+            Command::Add {
+                name,
+                kind,
+                value,
+                replace,
+            } => {
                 client
                     .dns()
-                    .add(api::AddDnsRecordRequest { name, kind, value })
+                    .add(api::AddDnsRecordRequest {
+                        name,
+                        kind,
+                        value,
+                        replace,
+                    })
                     .await
             }
             Command::Remove {
@@ -115,7 +128,11 @@ impl Dns {
             Command::Forward { domain, servers } => {
                 client
                     .dns()
-                    .forward(api::ForwardDnsRequest { domain, servers })
+                    .forward(api::ForwardDnsRequest {
+                        domain,
+                        servers,
+                        seen: None,
+                    })
                     .await
             }
             Command::Unforward { domain } => {
@@ -125,6 +142,7 @@ impl Dns {
                     .forward(api::ForwardDnsRequest {
                         domain,
                         servers: vec![],
+                        seen: None,
                     })
                     .await
             }

@@ -184,7 +184,9 @@ fn offer(context: &mut Context<'_>, withdraw: bool) -> Result<(), Failure> {
 fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Result<(), Failure> {
     let reply = client::call(context, async |client| client.exits().select(request).await)?;
     let destinations = describe_split(&reply.only, &reply.except);
-    let mut result = if reply.is_userspace {
+    let mut result = if !reply.problem.is_empty() {
+        "The selected exit is now".to_owned()
+    } else if reply.is_userspace {
         format!("Only the connections of the proxy, forward and nc{destinations} now go through")
     } else if reply.only.is_empty() {
         format!("All traffic of this machine{destinations} now goes through")
@@ -302,11 +304,12 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
             (false, true) => "IPv6",
             (false, false) => "-",
         };
-        let here = match (exit.is_selected, reply.allow_lan) {
-            (false, _) if exit.is_standby => "standby",
-            (false, _) => "-",
-            (true, false) => "used",
-            (true, true) => "used, LAN allowed",
+        let role = if exit.is_in_use { "used" } else { "selected" };
+        let here = &match (exit.is_selected, reply.allow_lan) {
+            (false, _) if exit.is_standby => "standby".to_owned(),
+            (false, _) => "-".to_owned(),
+            (true, false) => role.to_owned(),
+            (true, true) => format!("{role}, LAN allowed"),
         };
 
         table.row([exit.node.as_str(), describe_state(exit), here, families].map(str::to_owned));
@@ -322,7 +325,9 @@ fn table(reply: &api::ListExitsReply) -> Table<4> {
 
 /// The state in words, also used by `status`.
 pub(super) fn describe_state(exit: &api::Exit) -> &'static str {
+    let problem = exit.problem_detail.as_ref();
     match exit.state() {
+        _ if problem.is_some_and(|it| it.code == "exit-denied") => "denied by the policy",
         api::ExitState::Reachable | api::ExitState::Idle if !exit.problem.is_empty() => {
             "cannot forward"
         }

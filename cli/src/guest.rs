@@ -122,8 +122,10 @@ impl Guest {
                 let reply = client::call(context, async |client| {
                     client.guests().remove(request).await
                 })?;
-                let lines =
-                    text::with_warnings(format!("Removed guest {}.", reply.name), &reply.warnings);
+                let lines = text::with_warnings(
+                    text::removed(&format!("guest {}", reply.name), context),
+                    &reply.warnings,
+                );
                 context.print_ok(&reply, &lines)
             }
         }

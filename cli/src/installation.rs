@@ -40,17 +40,19 @@ impl Command {
             .iter()
             .map(|path| path.display().to_string())
             .collect();
-        context.print(
-            &json!({ word: paths }),
-            paths.iter().map(|path| format!("{word} {path}")),
-        )
+        context.changes.note(!paths.is_empty());
+        let lines = paths.iter().map(|path| format!("{word} {path}"));
+        let unchanged = paths
+            .is_empty()
+            .then(|| format!("No file had to be {word}."));
+        context.print(&json!({ word: paths }), lines.chain(unchanged))
     }
 }
 
 /// Also opens the fences of the stopped nodes.
 fn uninstall(context: &mut Context<'_>, root: &Path) -> Result<Vec<PathBuf>, Failure> {
     let removed = service::uninstall(root)?;
-    if root == Path::new("/") {
+    if !removed.is_empty() && root == Path::new("/") {
         for network in paths::networks() {
             let arguments = ["--network", &network, "restore-host"].map(Into::into);
             // A node that runs in the foreground refuses, and says so.

@@ -187,8 +187,11 @@ pub fn run(
     let result = match Cli::try_parse_from(&arguments) {
         Ok(Cli { global, command }) => {
             let mut context = Context::new(global, out).on(screen);
-            dispatch(command, &arguments, &mut context, err)
-                .map_err(|failure| context.adapt_hints(failure))
+            let result = dispatch(command, &arguments, &mut context, err);
+            if let Some(warning) = context.changes.warning() {
+                let _the_result_matters_more = writeln!(err, "Warning: {warning}");
+            }
+            result.map_err(|failure| context.adapt_hints(failure))
         }
         Err(error) if is_help(&error) => Err(grouped_help(&arguments, screen, error)),
         Err(error) => {

@@ -230,8 +230,10 @@ fn await_router(
 
 fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_enabled = starts_at_boot(context);
-    // If the service is enabled but not running, it still has to be disabled.
-    let daemon = if is_enabled {
+    context.changes.note(is_enabled);
+    // A member that is down already is no error. Its service may still have to be disabled.
+    let is_member = context.state_dir().is_none() && !context.lacks_membership();
+    let daemon = if is_enabled || is_member {
         Daemon::find(context)?
     } else {
         Some(Daemon::reach(context)?)
@@ -273,6 +275,7 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         None => hopmeshd::run(context, &["leave"])?,
     }
 
+    context.changes.note(true);
     shares::stop_all(context);
     // Without a membership, the service does nothing even if it remains enabled.
     if has_service(context) && process::effective_uid() == 0 {

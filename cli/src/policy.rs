@@ -3,16 +3,18 @@
 pub(super) mod first;
 
 use std::fs;
-use std::io::{IsTerminal, Read, stdin};
+use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use api::PolicyState;
 use clap::Subcommand;
-use cmdline::{Context, Failure};
+use cmdline::{Context, Failure, failure};
 use platform::{clock, entropy, file, terminal};
 use policy::files::RULES;
+use serde_json::json;
+use tonic::Code;
 use wire::policy::FILES_LENGTH_MAX;
 
 use super::client::{self, Daemon};
@@ -69,6 +71,9 @@ pub(super) enum Policy {
     Set {
         /// A TOML file, NAME.rego, or - for TOML on standard input
         file: PathBuf,
+        /// Refuse if the policy no longer has this digest from `policy show --json`
+        #[arg(long, value_name = "DIGEST")]
+        if_unchanged: Option<String>,
         /// Do not ask before signing
         #[arg(long, short)]
         yes: bool,
@@ -96,7 +101,17 @@ impl Policy {
         match self {
             Self::Show { document, at } => show(&document, at.unwrap_or_default(), context),
             Self::Edit { document, yes } => edit(&document, yes, context),
-            Self::Set { file, yes } => set(read(&file)?, yes, context),
+            Self::Set {
+                file,
+                if_unchanged,
+                yes,
+            } => {
+                let change = api::PolicyChange {
+                    digest: if_unchanged,
+                    ..read(&file)?
+                };
+                set(change, yes, context)
+            }
             Self::Test { file } => {
                 let effect = test(read(&file)?, context)?;
                 if context.json() {
@@ -112,7 +127,10 @@ impl Policy {
 }
 
 fn get(version: String, context: &Context<'_>) -> Result<api::GetPolicyReply, Failure> {
-    let request = api::GetPolicyRequest { version };
+    let request = api::GetPolicyRequest {
+        version,
+        before: false,
+    };
     client::call(context, async |client| client.policy().get(request).await)
 }
 
@@ -170,7 +188,9 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
         // After a failure the draft stays on disk, so that the user's text is not lost.
         let reason = match outcome {
             Ok(()) => return draft.remove(),
-            Err(Failure::Usage(reason) | Failure::Failed(reason)) => reason,
+            Err(Failure::Usage(reason) | Failure::Failed(reason) | Failure::Coded(_, reason)) => {
+                reason
+            }
             Err(other) => return Err(other),
         };
         if !is_interactive(context) || !confirm(&format!("{reason}. Edit again?"), context)? {
@@ -183,17 +203,7 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
 }
 
 fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
-    let mut text = String::new();
-    let mut read_from = |source: &mut dyn Read| {
-        source
-            .take(FILES_LENGTH_MAX as u64 + 1)
-            .read_to_string(&mut text)
-    };
-    let read = match file == Path::new("-") {
-        true => read_from(&mut stdin()),
-        false => fs::File::open(file).and_then(|mut file| read_from(&mut file)),
-    };
-    read.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", file.display())))?;
+    let text = cmdline::input::read_text(file, FILES_LENGTH_MAX)?.to_string();
     let name = file
         .file_name()
         .and_then(|name| name.to_str())
@@ -201,11 +211,11 @@ fn read(file: &Path) -> Result<api::PolicyChange, Failure> {
     Ok(api::PolicyChange {
         document: name.unwrap_or(RULES).to_owned(),
         text,
-        base: None,
+        ..<_>::default()
     })
 }
 
-/// Prints the effect of a change as text. Fails if an expectation does.
+/// Prints the effect of a change as text. Fails if it cannot be signed.
 fn test(
     change: api::PolicyChange,
     context: &mut Context<'_>,
@@ -214,27 +224,58 @@ fn test(
     if !context.json() {
         context.print_lines(effect_lines(&effect))?;
     }
-    match effect.failures.len() {
-        0 => Ok(effect),
-        _ if context.json() => context
-            .print_json(&effect)
-            .and(Err(Failure::AlreadyReported)),
-        failed => Err(Failure::Failed(format!(
-            "{failed} of {} expectations failed, and nothing was changed",
-            effect.expectations
-        ))),
+    let Some(first) = effect.failures.first() else {
+        return Ok(effect);
+    };
+
+    if context.json() {
+        let mut refusal = json!(effect);
+        refusal["error"] = json!(first);
+        refusal["code"] = json!(failure::code_name(Code::FailedPrecondition));
+        context.print_json(&refusal)?;
+        return Err(Failure::AlreadyReported);
     }
+    Err(Failure::Failed(
+        "the policy has failed its test, and nothing was changed".to_owned(),
+    ))
 }
 
-fn set(change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Result<(), Failure> {
-    let must_ask = !test(change.clone(), context)?.is_unchanged && !yes && is_interactive(context);
-    if must_ask && !confirm("Sign and apply this policy?", context)? {
-        return Err(Failure::Failed("nothing was changed".to_owned()));
+/// Signs a change only for the policy that its preview has started from. If another one has arrived
+/// since, shows the new effect, and asks again or fails.
+fn set(mut change: api::PolicyChange, yes: bool, context: &mut Context<'_>) -> Result<(), Failure> {
+    let may_ask = !yes && is_interactive(context);
+    loop {
+        let signed = test(change.clone(), context).and_then(|effect| {
+            if may_ask && !effect.is_unchanged && !confirm("Sign and apply this policy?", context)?
+            {
+                return Err(Failure::Failed("nothing was changed".to_owned()));
+            }
+            let digest = Some(effect.digest);
+            let previewed = api::PolicyChange {
+                digest,
+                ..change.clone()
+            };
+            client::call(context, async |client| client.policy().set(previewed).await)
+        });
+
+        let refusal = match signed {
+            Err(refusal @ Failure::Coded(failure::OUTDATED, _)) => refusal,
+            signed => {
+                let effect = signed?;
+                let line = (!effect.is_unchanged)
+                    .then(|| format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
+                return context.print(&effect, line);
+            }
+        };
+
+        change.digest = None;
+        if !context.json() {
+            context.print_line("Another admin has changed the policy. This is the effect now:")?;
+        }
+        if !may_ask {
+            return test(change, context).and(Err(refusal));
+        }
     }
-    let effect = client::call(context, async |client| client.policy().set(change).await)?;
-    let signed = (!effect.is_unchanged)
-        .then(|| format!("Signed version {:.SHORT_ID_LENGTH$}.", effect.version));
-    context.print(&effect, signed)
 }
 
 fn is_interactive(context: &Context<'_>) -> bool {
@@ -255,7 +296,7 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
         effect
             .failures
             .iter()
-            .map(|failure| format!("Failed expectation: {failure}")),
+            .map(|failure| format!("Error: {failure}")),
     );
     lines.extend(text::warnings(&effect.warnings));
 
@@ -288,7 +329,13 @@ fn effect_lines(effect: &api::PolicyEffect) -> Vec<String> {
     }
 
     if !effect.failures.is_empty() {
-        lines.push("The policy cannot be signed until all expectations hold.".to_owned());
+        lines.push("The policy cannot be signed with these errors.".to_owned());
+    } else if effect.expectations > 0 && !effect.is_proven {
+        lines.push(format!(
+            "The expectations are not proven ({}): none has failed, but Rego can treat a later \
+             machine differently.",
+            effect.expectations
+        ));
     } else if effect.expectations > 0 {
         lines.push(format!("All expectations hold ({}).", effect.expectations));
     }
@@ -398,6 +445,7 @@ fn describe(state: PolicyState) -> &'static str {
     match state {
         PolicyState::Current => "up to date",
         PolicyState::Different => "differs; it catches up when it connects",
+        PolicyState::Held => "also enforces a void version; see `hopmesh status` there",
         PolicyState::Closed => "denies all traffic; see `hopmesh status` there",
         PolicyState::OldNode => "older Hopmesh, which may miss changes: upgrade it",
         PolicyState::Unspecified => "no report; it is offline or runs an older Hopmesh",

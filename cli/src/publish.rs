@@ -56,7 +56,7 @@ pub(super) struct Publish {
     #[arg(long, value_name = "USER", value_parser = user_id)]
     user: Option<u32>,
     /// Protocol of the service
-    #[arg(long, value_enum, default_value_t = Protocol::Tcp)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Protocol::Tcp)]
     protocol: Protocol,
     /// Version of the service, to distinguish several
     #[arg(long, value_name = "V", value_parser = value::version)]
@@ -164,6 +164,7 @@ impl Publish {
             nodes => (api::Sharing::Nodes, nodes),
         };
         Ok(api::PublishRequest {
+            must_be_new: false,
             name: self.name,
             version: self.version,
             protocol: api::Protocol::from(self.protocol).into(),
@@ -220,7 +221,10 @@ impl Unpublish {
         } else {
             String::new()
         };
-        let mut lines = vec![format!("Removed the service {name}{versions}.")];
+        let mut lines = vec![text::removed(
+            &format!("the service {name}{versions}"),
+            context,
+        )];
         if *is_configured {
             lines.push(
                 "It is also in the configuration: remove it there, or the next start publishes it \

@@ -122,10 +122,8 @@ impl Records {
                 client::call(context, async |client| {
                     client.records().delete(request).await
                 })?;
-                context.print(
-                    &json!({ "ok": true, "name": name }),
-                    [format!("Removed the record {name}.")],
-                )
+                let line = text::removed(&format!("the record {name}"), context);
+                context.print(&json!({ "ok": true, "name": name }), [line])
             }
         }
     }

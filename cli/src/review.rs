@@ -4,10 +4,8 @@ use std::io::Write;
 
 use clap::Subcommand;
 use cmdline::{Context, Failure};
-use serde_json::json;
 
-use super::root_key::{self, Lender};
-use super::{client, text, value};
+use super::{client, root_key, text, value};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -62,23 +60,16 @@ fn approve(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let mut lender = Lender::reach(context)?;
-    let mut approved = vec![];
-    for node in nodes {
-        let request = api::ApproveRequest { node };
-        let reply = lender.call(err, async |client| {
-            client.membership().approve(request.clone()).await
-        })?;
+    let request = api::ApproveMachinesRequest { machines: nodes };
+    let reply = root_key::call(context, err, async |client| {
+        client.membership().approve_machines(request.clone()).await
+    })?;
 
-        if !context.json() {
-            context.print_line(format!("Approved {} (id {}).", reply.node, reply.id))?;
-        }
-        approved.push(reply);
-    }
-
-    let warnings = approved.last().map_or(&[][..], |reply| &reply.warnings);
-    let lines = Vec::from_iter(text::warnings(warnings));
-    context.print_ok(&json!({ "machines": approved }), &lines)
+    let line = |it: &api::ApproveReply| format!("{} (id {}) is approved.", it.node, it.id);
+    let mut lines = Vec::from_iter(reply.machines.iter().map(line));
+    let warnings = reply.machines.last().map_or(&[][..], |it| &it.warnings);
+    lines.extend(text::warnings(warnings));
+    context.print_ok(&reply, &lines)
 }
 
 fn approve_entry(

@@ -92,7 +92,11 @@ impl Revoke {
             is_dry_run: true,
             ..self.request()
         };
-        let machines = revoke_all(&dry_run, lender, err)?;
+        let mut machines = revoke_all(&dry_run, lender, err)?;
+        machines.retain(|machine| !machine.was_removed);
+        if machines.is_empty() {
+            return Ok(());
+        }
 
         let added = Vec::from_iter(machines.iter().filter_map(added_from)).join("; ");
         if !added.is_empty() && question::confirm(&format!("{added}. Remove those too?"), err)? {
@@ -227,7 +231,9 @@ fn lines(machines: &[RevokeReply], context: &Context<'_>) -> Vec<String> {
 
 fn result(machine: &RevokeReply) -> String {
     let RevokeReply { node, id, host, .. } = machine;
-    if !host.is_empty() {
+    if machine.was_removed {
+        format!("{node} is already removed.")
+    } else if !host.is_empty() {
         format!("Removed {node}, a guest of {host}.")
     } else if machine.keeps_key {
         format!("Revoked {node} (id {id}).")

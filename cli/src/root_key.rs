@@ -3,12 +3,11 @@
 //! The key comes from `--root-key`. Without that, a user at a terminal is asked for it after the
 //! daemon has refused a request. The key is never written anywhere.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::Write;
 use std::path::Path;
 
 use api::Client;
-use cmdline::input::ask_line;
+use cmdline::input::{self, ask_line};
 use cmdline::{Context, Failure};
 use tonic::{Response, Status};
 use wire::RecoveryKey;
@@ -19,7 +18,7 @@ use super::client::Daemon;
 use super::question;
 
 /// Maximum size of a file with the key, in bytes. Three shares are shorter, even with spaces.
-const FILE_LENGTH_MAX: u64 = 4096;
+const FILE_LENGTH_MAX: usize = 4096;
 
 /// One complete key or two shares, as one line each. Empty if the user has entered nothing.
 pub(super) type KeyLines = Zeroizing<Vec<String>>;
@@ -121,18 +120,11 @@ pub(super) fn read_option(context: &Context<'_>) -> Result<Option<KeyLines>, Fai
 }
 
 fn read(path: &Path) -> Result<KeyLines, Failure> {
-    let mut text = Zeroizing::new(String::new());
-    let mut read_from =
-        |source: &mut dyn Read| source.take(FILE_LENGTH_MAX).read_to_string(&mut text);
-    let read = if path == Path::new("-") {
-        read_from(&mut io::stdin())
-    } else {
-        File::open(path).and_then(|mut file| read_from(&mut file))
-    };
-
+    let text = input::open(path).and_then(|source| wire::text::read(source, FILE_LENGTH_MAX));
     // The message omits the path, which may be the key itself by mistake.
-    read.map_err(|error| Failure::Failed(format!("cannot read the file of --root-key: {error}")))?;
-    split(&text)
+    let unreadable =
+        |error| Failure::Failed(format!("cannot read the file of --root-key: {error}"));
+    split(&text.map_err(unreadable)?)
 }
 
 /// Finds the key or its shares in a text. A whole key may be wrapped, but each share needs one line.
@@ -153,7 +145,11 @@ fn split(text: &str) -> Result<KeyLines, Failure> {
         keys = vec![text];
     }
 
-    keys.iter().try_for_each(|key| parse(key).map(drop))?;
+    for key in &keys {
+        let lines_before = text.lines().position(|line| line == *key).unwrap_or(0);
+        key.parse::<RecoveryKey>()
+            .map_err(|error| Failure::Failed(error.after_lines(lines_before).to_string()))?;
+    }
     Ok(Zeroizing::new(
         keys.into_iter().map(str::to_owned).collect(),
     ))

@@ -42,8 +42,8 @@ pub(super) enum Route {
     #[command(after_help = "Example:\n  \
         hopmesh route remove 192.168.9.0/24\n  \
         hopmesh route remove office 192.168.9.0/24\n\n\
-        The first undoes `route advertise`. The second undoes `route approve`, or declines a route \
-        that waits for an approval.")]
+        The first undoes `route advertise`. The second undoes `route approve`, and declines the \
+        route, so that it does not wait for an approval.")]
     #[command(allow_missing_positional = true)]
     Remove {
         /// Name, mesh address or ID prefix of the router
@@ -105,6 +105,7 @@ impl Route {
                         prefix,
                         behind,
                         no_snat,
+                        must_be_new: false,
                     },
                     context,
                 )
@@ -265,6 +266,9 @@ fn here(route: &api::Route, router: &api::SubnetRouter) -> String {
     let is_covered = route.routers.iter().all(|router| router.node != route.via);
     match route.state() {
         _ if router.is_declined => "declined by an admin".to_owned(),
+        api::RouteState::Active if route.is_denied && router.is_approved => {
+            "denied by the access policy".to_owned()
+        }
         api::RouteState::Active if is_covered && router.is_approved && router.is_advertised => {
             format!("does not answer; {} stands in", route.via)
         }

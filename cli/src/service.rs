@@ -229,10 +229,11 @@ fn service_table(services: &[Service]) -> Table<7> {
                 .copied()
                 .min_by(|a, b| far(a).total_cmp(&far(b)));
 
+            let (health, tone) = health_of(&all);
             table.row([
                 service.name.clone(),
                 text::cell(version.as_ref()),
-                format!("{}/{}", healthy.len(), all.len()),
+                health,
                 text::cell(nearest.map(socket)),
                 text::cell(nearest.map(|instance| &instance.node)),
                 owner.clone(),
@@ -242,17 +243,23 @@ fn service_table(services: &[Service]) -> Table<7> {
                         .map(text::milliseconds),
                 ),
             ]);
-            table.colour("HEALTHY", health_tone(healthy.len(), all.len()));
+            table.colour("HEALTHY", tone);
         }
     }
     table
 }
 
-fn health_tone(healthy: usize, all: usize) -> Tone {
-    match healthy {
-        0 => Tone::Bad,
-        _ if healthy < all => Tone::Warning,
-        _ => Tone::Good,
+/// How many instances pass a health check, such as `1/2`.
+fn health_of(instances: &[&Instance]) -> (String, Tone) {
+    let count = |health| instances.iter().filter(|it| it.health() == health).count();
+    let (healthy, all) = (count(api::Health::Healthy), instances.len());
+    let text = format!("{healthy}/{all}");
+    match count(api::Health::NotChecked) {
+        0 if healthy == all => (text, Tone::Good),
+        0 if healthy == 0 => (text, Tone::Bad),
+        0 => (text, Tone::Warning),
+        unchecked if unchecked == all => ("not checked".to_owned(), Tone::Plain),
+        unchecked => (format!("{text}, {unchecked} not checked"), Tone::Plain),
     }
 }
 
@@ -307,11 +314,7 @@ pub(super) fn change_line(change: &WatchReply) -> String {
 
 fn described(service: &str, instance: &Instance) -> String {
     let version = text::optional(" ", &instance.version);
-    let health = if instance.is_healthy {
-        "healthy"
-    } else {
-        "unhealthy"
-    };
+    let health = instance.health().name().replace('-', " ");
     let labels = instance
         .labels
         .iter()

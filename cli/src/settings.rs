@@ -186,7 +186,10 @@ pub(super) fn apply(
     let after = edit(&before).map_err(usage)?;
     keys.iter().try_for_each(|key| check_users(&after, key))?;
     let metadata = file.path.metadata().ok();
-    write(&file.path, &after)?;
+    context.changes.note(after != before);
+    if after != before {
+        write(&file.path, &after)?;
+    }
 
     let undo = |failure: String| -> Result<Failure, Failure> {
         restore(&file.path, &before, metadata.as_ref())?;

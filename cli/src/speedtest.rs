@@ -79,7 +79,9 @@ impl RoundTrips {
 
 impl Speedtest {
     pub(super) fn run(&self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let Daemon { runtime, client } = Daemon::reach(context)?;
+        let Daemon {
+            runtime, client, ..
+        } = Daemon::reach(context)?;
         let has_bar = io::stderr().is_terminal() && !context.json();
         let results = runtime.block_on(self.measure(&client, has_bar));
         if has_bar {

@@ -123,12 +123,13 @@ impl Sso {
             }
             Self::Workload(Workload::Set(workload)) => workload.set(context),
             Self::Workload(Workload::Remove { name }) => {
-                let result =
-                    format!("Removed the workload {name}. Its machines stay while they run.");
+                let subject = format!("the workload {name}");
                 let request = api::RemoveWorkloadRequest { name };
                 let reply = client::call(context, async |client| {
                     client.sso().remove_workload(request).await
                 })?;
+                let result =
+                    text::removed(&subject, context) + " Its machines stay while they run.";
                 print_result(&result, &reply, context)
             }
         }

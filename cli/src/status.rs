@@ -167,12 +167,14 @@ fn summary(reply: &StatusReply, Extras { shares, add_ons }: &Extras, program: &s
             "traffic"
         };
         let split = super::exit::describe_split(&exit.only, &exit.except);
+        let verb = if exit.is_in_use {
+            "goes through"
+        } else {
+            "is sent to"
+        };
         row(
             "exit",
-            format!(
-                "{traffic}{split} goes through {} ({state}){besides}",
-                exit.node
-            ),
+            format!("{traffic}{split} {verb} {} ({state}){besides}", exit.node),
         );
     } else if reply.is_exit {
         row("exit", "this machine is an exit".to_owned());

@@ -134,6 +134,14 @@ pub(super) fn warnings(warnings: &[String]) -> impl Iterator<Item = String> {
     warnings.iter().map(|warning| format!("Warning: {warning}"))
 }
 
+/// The result of a command that removes a `subject`, such as "the record notes/door".
+pub(super) fn removed(subject: &str, context: &Context<'_>) -> String {
+    match context.changes.is_changed() {
+        Some(false) => format!("Nothing has changed, because {subject} is already removed."),
+        Some(true) | None => format!("Removed {subject}."),
+    }
+}
+
 /// The lines for a result and its warnings.
 pub(super) fn with_warnings(result: String, sentences: &[String]) -> Vec<String> {
     std::iter::once(result).chain(warnings(sentences)).collect()

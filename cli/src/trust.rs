@@ -81,7 +81,16 @@ impl Trust {
         }
 
         let network = context.network();
+        // Only root keeps a record of what it has installed.
+        let record = || {
+            Some((
+                trust::installed_authority(network)?,
+                trust::is_in_system_store(network),
+            ))
+        };
+        let before = record();
         let changes = trust::install(network, &authority.certificate, self.system);
+        context.changes.note(before.is_none() || record() != before);
         let undo = context.command_line("trust --remove");
         let trusted = format!(
             "Browsers now trust the names below {zone}; restart them. To undo this: `{undo}`"
@@ -129,6 +138,8 @@ fn export(
         )));
     }
 
+    let is_same = std::fs::read(file).is_ok_and(|it| it == authority.certificate.as_bytes());
+    context.changes.note(!is_same);
     durable::write(file, authority.certificate.as_bytes(), durable::PUBLIC)
         .map_err(|error| Failure::Failed(format!("cannot write {shown}: {error}")))?;
     let lines = [
@@ -149,6 +160,7 @@ fn export(
 fn remove(context: &mut Context<'_>) -> Result<(), Failure> {
     let network = context.network();
     let changes = trust::remove(network);
+    context.changes.note(!changes.is_empty());
     let mut summary = if changes.is_empty() {
         format!("The CA of network {network} was not installed.")
     } else {

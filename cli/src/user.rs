@@ -150,29 +150,21 @@ impl Add {
             name: name.clone(),
             groups: self.group,
             limit: self.limit,
+            invite_expires_s: (!self.no_invite).then_some(self.expires.as_secs()),
         };
         let added = policy::first::call(context, || {
             daemon.call(async |client| client.users().add(request.clone()).await)
         })?;
 
-        let result = format!("Added the user {name}.");
-        if self.no_invite {
-            return context.print(&added, text::with_warnings(result, &added.warnings));
-        }
-
-        let request = api::InviteRequest {
-            expires_s: self.expires.as_secs(),
-            user: Some(name.clone()),
-            ..<_>::default()
+        let result = if added.is_changed {
+            format!("Added the user {name}.")
+        } else {
+            let invite = context.command_line(&format!("invite --user {name}"));
+            format!("The user {name} exists already. `{invite}` prints an invite.")
         };
-        let invited = daemon.call(async |client| client.membership().invite(request).await);
-        let mut invited = invited.map_err(|error| {
-            let again = context.command_line(&format!("invite --user {name}"));
-            let reason = client::describe(&error);
-            Failure::Failed(format!(
-                "added the user {name}, but no invite: {reason}; `{again}` tries again"
-            ))
-        })?;
+        let Some(mut invited) = added.invite.clone() else {
+            return context.print(&added, text::with_warnings(result, &added.warnings));
+        };
         doctor::apply_legacy_rules(&mut invited.outside, context);
 
         if context.json() {
@@ -320,14 +312,18 @@ fn remove(
     };
 
     if !is_confirmed && question::can_ask() {
-        let question = format!("Remove {}?", with_devices(&call(true, err)?));
-        if !question::confirm(&question, err)? {
+        let preview = call(true, err)?;
+        let question = format!("Remove {}?", with_devices(&preview));
+        if preview.user.is_some() && !question::confirm(&question, err)? {
             return Err(Failure::Failed("nothing was changed".to_owned()));
         }
     }
 
     let reply = call(false, err)?;
-    let line = format!("Removed {}.", with_devices(&reply));
+    let line = match reply.user {
+        Some(_) => format!("Removed {}.", with_devices(&reply)),
+        None => format!("The user {name} is already removed."),
+    };
     context.print_ok(&reply, &text::with_warnings(line, &reply.warnings))
 }
 

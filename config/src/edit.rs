@@ -5,7 +5,7 @@ use toml_edit::{DocumentMut, Item};
 
 use crate::key::{self, KEYS, Key};
 use crate::variables::as_line;
-use crate::{Settings, parse};
+use crate::{Settings, comments, parse};
 
 /// Why a key cannot be changed. It never contains a value, which may be a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -80,15 +80,19 @@ impl Key {
             target.set_trailing("");
         }
         if !self.is_in_list() && !target[self.table].is_table_like() {
-            return checked(&target);
+            return checked(&target, text);
         }
 
         let place = self.place_in(&mut target);
         if let (Some(old), Some(new)) = (place.as_value(), new.as_value_mut()) {
+            let lists = old.as_array().zip(new.as_array());
+            if let Some(list) = lists.and_then(|(old, new)| comments::in_list(old, new)) {
+                *new = list;
+            }
             new.decor_mut().clone_from(old.decor());
         }
         *place = new;
-        checked(&target)
+        checked(&target, text)
     }
 
     /// Returns a configuration in which this key has its default. The comments around it stay.
@@ -99,7 +103,7 @@ impl Key {
         let mut target = document(text)?;
         if self.is_in_list() {
             target.remove(self.table);
-            return checked(&target);
+            return checked(&target, text);
         }
 
         let parsed = toml_edit::Document::parse(text).map_err(|_| syntax_error(text))?;
@@ -112,14 +116,14 @@ impl Key {
                 text[value.end..].trim_start_matches([' ', '\t', '\r']),
             );
             let after = rest.strip_prefix('\n').unwrap_or(rest);
-            return checked(&document(&format!("{before}{after}"))?);
+            return checked(&document(&format!("{before}{after}"))?, text);
         }
 
         // An inline table has no comments.
         if let Some(table) = target.get_mut(self.table).and_then(Item::as_table_like_mut) {
             table.remove(self.name);
         }
-        checked(&target)
+        checked(&target, text)
     }
 
     fn place_in<'d>(&self, document: &'d mut DocumentMut) -> &'d mut Item {
@@ -141,8 +145,9 @@ fn syntax_error(text: &str) -> EditError {
     other_mistake(&mistake.unwrap_or_default())
 }
 
-fn checked(document: &DocumentMut) -> Result<String, EditError> {
-    let text = document.to_string();
+/// The text of an edited document, with all comments of the text `before` the edit.
+fn checked(document: &DocumentMut, before: &str) -> Result<String, EditError> {
+    let text = comments::restored(before, document.to_string());
     parse(&text).map_err(|error| other_mistake(&error.to_string()))?;
     Ok(text)
 }
@@ -178,6 +183,93 @@ mod tests {
                 .unwrap(),
             format!("{text}\n[addresses]\nseeds = [\"a.example:1\",\"b.example:2\"]\n")
         );
+    }
+
+    #[test]
+    fn comments_inside_a_value_survive() {
+        let advertise = key("addresses.advertise");
+        let list = |entries: &str| format!("[addresses]\nadvertise = [{entries}\n]\n");
+        let text =
+            list("\n  \"a.example:1\", # home line\n  # \"old:1\",\n  \"192.0.2.1:1\", # office");
+
+        assert_eq!(
+            advertise.set(&text, "192.0.2.2:1 a.example:1").unwrap(),
+            list(
+                "\n  \"192.0.2.2:1\",\n  \"a.example:1\", # home line\n  # \"old:1\",\n  # office"
+            )
+        );
+        assert_eq!(
+            advertise.unset(&text).unwrap(),
+            "[addresses]\n# home line\n# \"old:1\",\n# office\n"
+        );
+        let service = "[[service]]\n# The wiki.\nname = 'a'\nport = 1\n";
+        assert!(
+            key("service")
+                .set(service, "[]")
+                .unwrap()
+                .contains("# The wiki.")
+        );
+    }
+
+    /// Each example is given with its quotes, as a shell passes it without them, and element by
+    /// element.
+    #[test]
+    fn every_key_accepts_the_examples_in_its_message() {
+        let mut count = 0;
+        for key in Key::settable().filter(|key| !key.is_in_list()) {
+            let lists = key.allowed.match_indices("[\"").map(|(start, _)| {
+                let length = key.allowed[start..].find("\"]").unwrap() + 2;
+                &key.allowed[start..start + length]
+            });
+            let texts = key.allowed.split('"').skip(1).step_by(2);
+            let texts = texts.filter(|_| key.name != "combine");
+
+            for example in lists.chain(texts) {
+                let value = |text: &str| key.value_in(&parse(&key.set("", text).unwrap()).unwrap());
+                let words = Vec::from_iter(example.split(' ').map(|it| it.replace('"', "")));
+                let from_shell = match &words[..] {
+                    [only] => only.clone(),
+                    several => serde_json::json!(several).to_string(),
+                };
+                assert_eq!(value(&from_shell), value(example), "{key} {example}");
+                count += 1;
+            }
+        }
+        assert!(count > 50, "{count}");
+    }
+
+    #[test]
+    fn the_usual_spellings_are_understood() {
+        for (name, spellings, expected) in [
+            (
+                "dht.enabled",
+                &["False", "0", "off", "NO", "false\r"][..],
+                "false",
+            ),
+            ("stream.force", &["True", "1", "on", "yes"], "true"),
+            ("log.level", &["WARN", "Warning", "warn\r"], r#""warn""#),
+            ("dns.host", &["off", "Off"], r#""off""#),
+            ("hop.max_rate", &["0"], "0"),
+            (
+                "inbound.allow",
+                &["TCP/22,80 ping", "tcp/22, 80, PING", "[tcp/22,80, ping]"],
+                r#"["tcp/22,80","ping"]"#,
+            ),
+            (
+                "https.certificates",
+                &["/My Files/a.pem"],
+                r#"["/My Files/a.pem"]"#,
+            ),
+        ] {
+            for spelling in spellings {
+                let settings = parse(&key(name).set("", spelling).unwrap()).unwrap();
+                assert_eq!(
+                    key(name).value_in(&settings).to_string(),
+                    expected,
+                    "{spelling:?}"
+                );
+            }
+        }
     }
 
     #[test]

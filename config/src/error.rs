@@ -2,7 +2,7 @@
 
 use toml::de::{DeTable, Error};
 
-use crate::key::{self, KEYS};
+use crate::key::{self, KEYS, Key};
 
 /// Why a configuration was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,16 +19,25 @@ const SHOWN_LENGTH_MAX: usize = 60;
 /// The error for text that is not valid TOML.
 pub(crate) fn syntax(text: &str, error: &Error) -> ConfigError {
     let at = error.span().map_or(0, |span| span.start);
-    at_offset(
-        text,
-        at,
-        error
-            .message()
-            .lines()
-            .map(str::trim)
-            .collect::<Vec<_>>()
-            .join(", "),
-    )
+    let mut message = Vec::from_iter(error.message().lines().map(str::trim)).join(", ");
+    // The parser guesses that `no` is a mistyped `nan`.
+    if let Some(key) = key_before(text, at) {
+        message = format!(
+            "`{}` has an invalid value ({message}): expected {}",
+            key.name, key.allowed
+        );
+    }
+    at_offset(text, at, message)
+}
+
+/// The key whose value begins at this byte offset.
+fn key_before(text: &str, at: usize) -> Option<&'static Key> {
+    let mut lines = text.get(..at)?.rsplit('\n').map(str::trim);
+    let name = lines.next()?.strip_suffix('=')?.trim_end();
+    let heading = lines.find(|line| line.starts_with('['))?;
+    let table = heading.trim_start_matches('[').split(']').next()?;
+    KEYS.iter()
+        .find(|key| (key.table, key.name) == (table, name))
 }
 
 /// The error for a document whose keys are all valid, so that only a value can be wrong.
@@ -77,9 +86,11 @@ pub(crate) fn value(text: &str, document: &DeTable<'_>, error: &Error) -> Config
 
 /// An error in the line that contains this byte offset.
 pub(crate) fn at_offset(text: &str, at: usize, message: String) -> ConfigError {
+    let before = text.bytes().take(at).filter(|b| *b == b'\n').count();
+    let lookalike = text.lines().nth(before).and_then(wire::text::lookalike);
     ConfigError {
-        line: text.bytes().take(at).filter(|b| *b == b'\n').count() + 1,
-        message,
+        line: before + 1,
+        message: lookalike.unwrap_or(message),
     }
 }
 

@@ -40,7 +40,8 @@ const LIST: &str = "service";
 /// The keys that each service needs, because they have no default.
 const REQUIRED: [&str; 2] = ["name", "port"];
 
-const INTERFACES: &str = "the names of at most 32 network interfaces, such as [\"wwan0\"]";
+const INTERFACES: &str =
+    "the names of at most 32 network interfaces, such as [\"wwan0\", \"usb*\"]";
 
 const fn key(table: &'static str, name: &'static str, allowed: &'static str) -> Key {
     Key {
@@ -108,8 +109,8 @@ pub const KEYS: &[Key] = &[
     key(
         "addresses",
         "advertise",
-        "at most 6 hosts with ports, 2 of them DNS names of up to 94 characters, like \
-         [\"home.example:41820\", \"198.51.100.7:41820\"]",
+        "hosts with ports, like home.example:41820, in a list of at most 6, of which 2 may be DNS \
+         names of up to 94 characters",
     ),
     key(
         "addresses",

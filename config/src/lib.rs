@@ -5,6 +5,7 @@
 //! default. This crate must never open a file, read the environment or depend on our other crates.
 
 mod changes;
+mod comments;
 mod edit;
 mod error;
 mod key;
@@ -12,6 +13,7 @@ mod program;
 mod proxy;
 mod service;
 mod settings;
+mod spelling;
 mod value;
 mod variables;
 
@@ -32,6 +34,9 @@ pub use variables::{VariableError, parse_with_variables};
 pub use wire::{HostPort, HostPortError};
 
 use toml::de::DeTable;
+
+/// Maximum length of a configuration file, in bytes: a thousand services with comments.
+pub const FILE_LENGTH_MAX: usize = 1 << 20;
 
 /// Parses the text of a configuration file. Missing keys have their defaults, so an empty text is
 /// valid.

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 use crate::key::{KEYS, Key};
-use crate::{Settings, parse};
+use crate::{Settings, parse, spelling};
 
 /// A name that differs from a key's variable by at most this many letters is a mistake. Other names
 /// are ignored, because add-ons and Kubernetes set variables with the same prefix.
@@ -62,26 +62,21 @@ impl Key {
 
 /// A valid configuration that sets only this key. The error continues a sentence about the key.
 pub(crate) fn as_line(key: &Key, value: &str) -> Result<String, String> {
-    // Anything after the value could set another key.
-    let is_toml = value.trim().parse::<toml_edit::Value>().is_ok();
-    let as_given = format!("{key} = {}", if is_toml { value.trim() } else { "" });
-
+    let line = |value: String| format!("{key} = {value}");
     if key.is_in_list() {
         let example = "[{ name = \"web\", port = 80 }]";
+        let as_given = line(spelling::as_toml(value.trim()).unwrap_or_default());
         parse(&as_given).map_err(|error| format!("must be a list like {example}: {error}"))?;
         return Ok(as_given);
     }
 
-    // A string or a list of strings in JSON is also valid TOML.
-    let text = serde_json::Value::from(value);
-    let list: serde_json::Value = value.split(',').map(str::trim).collect();
-    let lines = [
-        as_given,
-        format!("{key} = {text}"),
-        format!("{key} = {list}"),
-    ];
-    let valid = lines.into_iter().find(|line| parse(line).is_ok());
-    valid.ok_or_else(|| format!("is invalid: expected {}", key.allowed))
+    let valid = spelling::readings(value)
+        .map(line)
+        .find(|it| parse(it).is_ok());
+    valid.ok_or_else(|| match wire::text::lookalike(value) {
+        Some(cause) => format!("is invalid, because {cause}"),
+        None => format!("is invalid: expected {}", key.allowed),
+    })
 }
 
 fn merge(text: &str, changes: &[String]) -> Result<Settings, toml::de::Error> {

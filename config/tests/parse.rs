@@ -222,10 +222,7 @@ fn an_invalid_value_is_reported_with_the_allowed_values() {
         sentence.starts_with("line 4: `advertise` in [addresses] cannot be 'example.com': "),
         "{sentence}"
     );
-    assert!(
-        sentence.contains("expected at most 6 hosts with ports"),
-        "{sentence}"
-    );
+    assert!(sentence.contains("expected hosts with ports"), "{sentence}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! service for [`ControlThread`].
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::CallError;
@@ -17,14 +18,15 @@ use tonic::Status;
 use wire::RecoveryKey;
 
 use crate::daemon::Daemon;
+use crate::grpc::Outcome;
 use crate::grpc::convert::{shutting_down, status};
 
-/// Jobs that can wait for the control thread. Further ones are rejected immediately, so that
-/// callers cannot exhaust the daemon's memory.
+/// Jobs that can wait for the control thread. Further calls wait within the limits of their
+/// connections, or are refused.
 pub(crate) const REQUESTS_MAX: usize = 64;
-/// One in this many places in the control thread's queue is reserved for root, so that other users
-/// cannot lock root out.
-const ROOT_RESERVE_DIVISOR: usize = 8;
+/// One in this many places in the control thread's queue is reserved for operators, so that programs
+/// cannot lock them out.
+const OPERATOR_RESERVE_DIVISOR: usize = 8;
 /// Viewers get a place only while fewer jobs than this wait, so that they cannot lock out operators
 /// and programs.
 const VIEWER_REQUESTS_MAX: usize = 16;
@@ -41,46 +43,52 @@ pub(crate) type Job = Box<dyn FnOnce(&mut Daemon, &mut Driver) + Send>;
 /// daemon is shutting down.
 pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, Status>>;
 
-/// The control thread, for the calls of one user.
+/// The control thread, for one call.
 #[derive(Clone)]
 pub(crate) struct ControlThread {
     jobs: mpsc::Sender<Job>,
-    /// Places in the queue that are reserved for other callers.
-    reserved: usize,
+    /// The call is refused unless more places than this are free in the queue.
+    reserved: Option<usize>,
+    /// Whether it has got a place before.
+    is_admitted: Arc<AtomicBool>,
     /// Whether the user may only look, and must see no secret.
     pub(crate) is_viewer: bool,
     /// The account that the log names for the decisions of these calls.
     account: Option<String>,
     /// The printed root key that these calls carry, if any.
     root_key: Arc<[RecoveryKey]>,
+    pub(crate) outcome: Outcome,
 }
 
 impl ControlThread {
-    /// `jobs` should have a capacity of [`REQUESTS_MAX`].
-    pub(crate) fn new(jobs: mpsc::Sender<Job>, is_root: bool) -> Self {
-        let reserved = if is_root {
-            0
-        } else {
-            jobs.max_capacity() / ROOT_RESERVE_DIVISOR
-        };
+    /// The control thread for a call of root or an operator, which waits for its turn. `jobs` should
+    /// have a capacity of [`REQUESTS_MAX`].
+    pub(crate) fn for_operator(jobs: mpsc::Sender<Job>) -> Self {
         Self {
             jobs,
-            reserved,
+            reserved: None,
+            is_admitted: Arc::default(),
             is_viewer: false,
             account: None,
             root_key: Arc::default(),
+            outcome: Outcome::default(),
+        }
+    }
+
+    /// The control thread for a call of a program.
+    pub(crate) fn for_program(jobs: mpsc::Sender<Job>) -> Self {
+        Self {
+            reserved: Some(jobs.max_capacity() / OPERATOR_RESERVE_DIVISOR),
+            ..Self::for_operator(jobs)
         }
     }
 
     /// The control thread for a user who may only look.
     pub(crate) fn for_viewer(jobs: mpsc::Sender<Job>) -> Self {
-        let reserved = jobs.max_capacity().saturating_sub(VIEWER_REQUESTS_MAX);
         Self {
-            jobs,
-            reserved,
+            reserved: Some(jobs.max_capacity().saturating_sub(VIEWER_REQUESTS_MAX)),
             is_viewer: true,
-            account: None,
-            root_key: Arc::default(),
+            ..Self::for_operator(jobs)
         }
     }
 
@@ -102,15 +110,23 @@ impl ControlThread {
         self.with_daemon(|_, driver| work(driver)).await
     }
 
-    /// Runs a command of the Node, and returns its result when its changes are on the disk.
+    /// Runs a command as a transaction, and returns its result when its changes are on the disk.
+    pub(crate) async fn transact<T: Send + 'static>(
+        &self,
+        command: impl FnOnce(&mut Driver) -> Result<T, CallError> + Send + 'static,
+    ) -> Result<T, Status> {
+        self.run(|driver| driver.transact(command).map_err(status))
+            .await
+    }
+
+    /// Like [`ControlThread::transact`], for a command of the Node.
     pub(crate) async fn change<T: Send + 'static>(
         &self,
         command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
     ) -> Result<T, Status> {
-        self.run(|driver| {
-            let done = command(&mut driver.node, clock::now()).map_err(status)?;
+        self.transact(|driver| {
+            let done = command(&mut driver.node, clock::now())?;
             driver.node.use_lent_root_key(clock::now());
-            driver.save().map_err(status)?;
             Ok(done)
         })
         .await
@@ -172,14 +188,14 @@ impl ControlThread {
         &self,
         work: impl FnOnce(&mut Daemon, &mut Driver, ReplySender<T>) + Send + 'static,
     ) -> Result<T, Status> {
-        let busy = || Status::resource_exhausted("the daemon is busy: try again in a moment");
-        if !self.jobs.is_closed() && self.jobs.capacity() <= self.reserved {
-            return Err(busy());
-        }
-
         let (answer, result) = oneshot::channel();
+        let (finished, effect) = oneshot::channel();
         let (account, root_key) = (self.account.clone(), self.root_key.clone());
         let job: Job = Box::new(move |daemon, driver| {
+            // A caller that has given up takes its command for failed.
+            if answer.is_closed() {
+                return;
+            }
             if !root_key.is_empty()
                 && let Err(error) = driver.node.lend_root_key(&root_key)
             {
@@ -190,13 +206,25 @@ impl ControlThread {
             work(daemon, driver, answer);
             driver.node.set_caller(None);
             driver.node.return_root_key();
+            let _caller_may_be_gone = finished.send(driver.take_effect());
         });
 
-        self.jobs.try_send(job).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => busy(),
-            mpsc::error::TrySendError::Closed(_) => shutting_down(),
-        })?;
+        self.admit()?;
+        self.jobs.send(job).await.map_err(|_| shutting_down())?;
+        self.outcome.note(effect.await.ok().flatten());
         result.await.map_err(|_| shutting_down())?
+    }
+
+    /// Refuses a call only before its first job, so that a refused call has had no effect.
+    fn admit(&self) -> Result<(), Status> {
+        let is_full = |reserved| !self.jobs.is_closed() && self.jobs.capacity() <= reserved;
+        if !self.is_admitted.load(Relaxed) && self.reserved.is_some_and(is_full) {
+            return Err(Status::resource_exhausted(
+                "the daemon is busy: try again in a moment",
+            ));
+        }
+        self.is_admitted.store(true, Relaxed);
+        Ok(())
     }
 }
 
@@ -207,8 +235,7 @@ mod tests {
     use tonic::Code;
 
     /// Sends a job that would succeed. Without a driver, no job is ever run.
-    fn call(jobs: &mpsc::Sender<Job>, is_root: bool) -> JoinHandle<Code> {
-        let thread = ControlThread::new(jobs.clone(), is_root);
+    fn call(thread: ControlThread) -> JoinHandle<Code> {
         tokio::spawn(async move {
             thread
                 .run(|_| Ok(()))
@@ -218,43 +245,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_fail_when_the_daemon_is_busy_or_stopping() {
+    async fn calls_fail_when_the_daemon_is_stopping() {
         let (jobs, mut queue) = mpsc::channel(1);
-        let waiting = call(&jobs, false);
-        let job = queue.recv().await.unwrap();
-        let fills = call(&jobs, false);
-        while queue.is_empty() {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(call(&jobs, false).await.unwrap(), Code::ResourceExhausted);
-        drop(job);
+        let waiting = call(ControlThread::for_operator(jobs.clone()));
+        drop(queue.recv().await.unwrap());
         assert_eq!(waiting.await.unwrap(), Code::Unavailable);
+
         queue.close();
-        assert_eq!(call(&jobs, false).await.unwrap(), Code::Unavailable);
-        drop(queue.recv().await);
-        assert_eq!(fills.await.unwrap(), Code::Unavailable);
+        let late = call(ControlThread::for_program(jobs));
+        assert_eq!(late.await.unwrap(), Code::Unavailable);
     }
 
     #[tokio::test]
-    async fn a_queue_that_users_have_filled_still_takes_requests_of_root() {
-        const OF_ROOT: usize = REQUESTS_MAX / ROOT_RESERVE_DIVISOR;
+    async fn a_full_queue_refuses_only_new_calls_of_programs() {
+        const OF_PROGRAMS: usize = REQUESTS_MAX - REQUESTS_MAX / OPERATOR_RESERVE_DIVISOR;
         let (jobs, mut queue) = mpsc::channel(REQUESTS_MAX);
-        let asked: Vec<_> = (0..REQUESTS_MAX).map(|_| call(&jobs, false)).collect();
-        while queue.len() < REQUESTS_MAX - OF_ROOT {
+        let program = || ControlThread::for_program(jobs.clone());
+        let begun = program();
+        let mut calls = vec![call(begun.clone())];
+        calls.extend((1..OF_PROGRAMS).map(|_| call(program())));
+        while queue.len() < OF_PROGRAMS {
             tokio::task::yield_now().await;
         }
-        assert_eq!(call(&jobs, false).await.unwrap(), Code::ResourceExhausted);
-        let of_root = call(&jobs, true);
-        while queue.len() <= REQUESTS_MAX - OF_ROOT {
-            tokio::task::yield_now().await;
+        assert_eq!(call(program()).await.unwrap(), Code::ResourceExhausted);
+
+        calls.push(call(begun));
+        calls.extend((0..REQUESTS_MAX).map(|_| call(ControlThread::for_operator(jobs.clone()))));
+        for _ in &calls {
+            assert!(queue.recv().await.is_some());
         }
-        queue.close();
-        while queue.recv().await.is_some() {}
-        assert_eq!(
-            of_root.await.unwrap(),
-            Code::Unavailable,
-            "root's request must have been queued"
-        );
-        drop(asked);
+        for call in calls {
+            assert_eq!(
+                call.await.unwrap(),
+                Code::Unavailable,
+                "it must have been queued"
+            );
+        }
     }
 }

@@ -182,7 +182,7 @@ impl Daemon {
             // Every local program can reach the metrics, so they get no reserved place in the
             // queue.
             telemetry: Telemetry::new(
-                ControlThread::new(sender.clone(), false),
+                ControlThread::for_program(sender.clone()),
                 add_ons,
                 clock::now(),
             ),

@@ -8,7 +8,7 @@ pub const PARENTS_MAX: usize = 6;
 pub const PART_LENGTH_MAX: usize = 800;
 /// Entries of one statement: enough for the longest policy.
 pub const PARTS_MAX: usize = 64;
-/// Tags, service names and prefixes in one decision: more than a machine can be given.
+/// Tags, service names and prefixes in one decision.
 pub const ITEMS_MAX: usize = 32;
 
 /// Bytes of the entries of a network, except for those of the root key. A node can store a third

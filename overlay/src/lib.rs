@@ -62,6 +62,10 @@ pub use node::{
     PresenceQueries, StatusQueries,
 };
 pub use node::{
+    Action, Dependants, Dismissal, GuestRevocation, MachineDetails, MachineView, Presence,
+    RoleChange,
+};
+pub use node::{
     AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent,
     DhtRequest, DhtState, DhtView, DialStreams, Event, ExitChoice, ExitParams, ExitState, ExitView,
     Exposure, Fenced, HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest,
@@ -75,9 +79,6 @@ pub use node::{Certificate, CertificateError, SavedCertificates};
 pub use node::{
     CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
     UserQueries, UserView,
-};
-pub use node::{
-    Dependants, Dismissal, GuestRevocation, MachineDetails, MachineView, Presence, RoleChange,
 };
 pub use node::{
     LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Renewal, Tokens,

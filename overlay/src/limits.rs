@@ -221,8 +221,11 @@ pub const SECRET_LOST_AFTER: Duration = Duration::from_secs(30);
 /// Total length of the service names that one credential delegates, in bytes: it must fit into a
 /// member's record.
 pub const DELEGATED_LENGTH_MAX: usize = 96;
+/// Tags of a machine or a guest: as many as one entry of the ledger can give. An invite has room for
+/// only [`wire::credential::TAGS_MAX`].
+pub const MACHINE_TAGS_MAX: usize = ledger::limits::ITEMS_MAX;
 /// Invites that an admin stores, including used and expired ones.
-pub const INVITES_MAX: usize = wire::record::OWNER_INVITES_MAX;
+pub const INVITES_MAX: usize = wire::record::OWNER_INVITE_NOTES_MAX;
 /// Used and expired invites are stored for this long after their expiry, in seconds, so that their
 /// holders receive an explanation.
 pub const INVITE_MEMORY_S: u64 = wire::invite::MEMORY_S;
@@ -458,6 +461,9 @@ pub(crate) const ROUTER_TRIES: u32 = 3;
 pub(crate) const ROUTER_RECOVERY_REVIEWS: u8 = 6;
 /// Maximum number of exits among which a machine chooses. It keeps a session with each.
 pub const EXITS_MAX: usize = 16;
+/// An exit counts as in use for this long after a packet from the internet. Even an idle computer
+/// rarely pauses for longer.
+pub const EXIT_TRAFFIC_MEMORY: Duration = Duration::from_secs(120);
 /// Interval at which we ask a member to send us a datagram from its second port.
 pub const DIAL_BACK_INTERVAL: Duration = Duration::from_secs(600);
 /// That datagram must arrive within this time plus two round trips.

@@ -31,6 +31,7 @@
 //! `dependants`, `root_key`, `open` and `ephemeral`. `command` contains the errors of all commands.
 
 mod access;
+mod actions;
 mod administration;
 mod broadcast;
 mod budgets;
@@ -52,12 +53,14 @@ mod roles;
 mod root_key;
 mod router;
 mod status;
+mod transaction;
 mod users;
 
 pub use access::Exposure;
 pub use access::MachinePolicy;
 pub use access::{AccessCommands, AccessQueries};
 pub use access::{PolicyView, RegoRequest, add_service};
+pub use actions::Action;
 pub(crate) use broadcast::{BROADCAST_FILE, BROADCAST_ON};
 pub use broadcast::{BroadcastCommands, BroadcastQueries};
 pub use certificates::{Certificate, CertificateError, SavedCertificates};

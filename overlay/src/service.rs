@@ -2,12 +2,10 @@
 
 use crate::{HealthCheck, Target};
 use minicbor::{Decode, Encode};
+use registry::zone::HTTPS_LABEL;
 use std::collections::BTreeMap;
 use wire::Name;
 use wire::service::{Protocol, Sharing, Version};
-
-/// The label of a service whose proxy accepts HTTPS, and forwards the requests to the target.
-const HTTPS_LABEL: &str = "hopmesh.https";
 
 /// A service of which this node publishes an instance. There is at most one for each combination of
 /// name and version.

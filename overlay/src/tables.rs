@@ -45,6 +45,8 @@ pub struct PeerShared {
     /// Set by a worker that has notified the Node of a new remote address, and cleared by the Node
     /// when it has processed the notice.
     pub roaming_reported: AtomicBool,
+    /// Set by a worker when this exit delivers a packet from the internet, and cleared by the Node.
+    pub(crate) has_internet_packet: AtomicBool,
     pub(crate) shaping: SharedFigures,
     pub(crate) watch: TrafficWatch,
 }
@@ -318,7 +320,7 @@ impl Routes {
     }
 
     /// Whether an address is on the internet and in no subnet of the mesh.
-    fn is_outside(&self, address: IpAddr) -> bool {
+    pub(crate) fn is_outside(&self, address: IpAddr) -> bool {
         is_internet(address)
             && !self.network.iter().any(|own| own.contains(&address))
             && self.table.lookup(address).is_none()

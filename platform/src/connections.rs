@@ -60,6 +60,14 @@ impl<K: Copy + PartialEq> Connections<K> {
         });
     }
 
+    /// The caller's limit, if it has reached that and none of its connections is idle.
+    #[must_use]
+    pub fn busy_at_limit(&self, caller: K) -> Option<usize> {
+        let is_busy = |open: &&Open<K>| open.caller == caller && open.calls.0.load(Relaxed) > 0;
+        let busy = self.open.iter().filter(is_busy).count();
+        (busy >= self.per_caller_max).then_some(self.per_caller_max)
+    }
+
     fn count(&self, caller: K) -> usize {
         self.open
             .iter()
@@ -155,11 +163,14 @@ mod tests {
         drop(call);
         server.accept("a");
         assert_eq!(server.closed().await, [0, 2]);
+        assert_eq!(server.connections.busy_at_limit('a'), None);
         let calls: Vec<_> = server
             .served
             .iter()
             .map(|(_, calls)| calls.begin())
             .collect();
+        assert_eq!(server.connections.busy_at_limit('a'), Some(3));
+        assert_eq!(server.connections.busy_at_limit('b'), None);
         server.accept("a");
         assert_eq!(
             server.closed().await,

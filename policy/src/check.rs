@@ -1,9 +1,10 @@
 //! Checks a document against the network: its expectations, and probable mistakes.
 
 use crate::document::{Section, SectionKind};
+use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
 use crate::table::Origin;
-use crate::{Ports, Question, Relation, Table};
+use crate::{Party, Ports, Question, Relation, Table, Target};
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
@@ -11,62 +12,83 @@ use wire::Name;
 /// The result of [`Table::check`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Number of `[[expect]]` sections that match at least one pair.
+    /// Number of `[[expect]]` sections.
     pub expectations: usize,
-    /// Those of them that fail.
+    /// The reasons not to sign the document.
     pub failures: Vec<Warning>,
     /// Probable mistakes.
     pub warnings: Vec<Warning>,
 }
 
 impl Table {
-    /// Runs the document's expectations, and looks for probable mistakes.
+    /// Decides whether the document may be signed. The expectations are a proof if the table comes
+    /// from [`Table::for_proof`].
     #[must_use]
     pub fn check(&self) -> Findings {
-        let failure = |section: &Section| {
-            section
-                .pairs()
-                .find_map(|(from, to)| self.failure(section, from, to))
+        // The default "allow" gives members everything except the privileged grants.
+        let is_idle = |rule: &&Section| {
+            self.document.allows_all && !rule.to.iter().all(Destination::is_privileged)
         };
+        let idle = self.document.rules().find(is_idle);
+        let idle = idle.map(|rule| Warning::RulesWithoutEffect { line: rule.line });
 
+        let expectations = self.document.expectations();
+        let failures =
+            expectations.filter_map(|it| self.unknown_name(it).or_else(|| self.unmet(it)));
+        Findings {
+            expectations: self.document.expectations().count(),
+            failures: idle.into_iter().chain(failures).collect(),
+            warnings: self.warnings(),
+        }
+    }
+
+    /// The first expectation that the parties of this table contradict.
+    #[must_use]
+    pub fn first_unmet(&self) -> Option<Warning> {
+        self.document.expectations().find_map(|it| self.unmet(it))
+    }
+
+    fn warnings(&self) -> Vec<Warning> {
         let renamed = |(former, current): (&Name, &Name)| Warning::RuleUsesFormerName {
             former: former.to_string(),
             current: current.to_string(),
         };
         let mut warnings: Vec<Warning> = self.outdated_names().map(renamed).collect();
-
-        // The default "allow" gives members everything except the privileged grants.
-        let is_idle = |to: &Destination| !to.is_privileged();
-        if self.document.allows_all && self.document.rules().flat_map(|rule| &rule.to).any(is_idle)
-        {
-            warnings.push(Warning::RulesWithoutEffect);
-        }
         warnings.extend(self.rego_errors.values().next().cloned());
 
         // Resources are not parties, so they never count as unmatched. Each selector is reported
         // only at its first use.
-        let matches = |it: &Selector| it.resource().is_some() || !self.matching(it).is_empty();
+        let is_real = |party: &usize| self.stands_for(*party).is_none();
+        let matches =
+            |it: &Selector| it.resource().is_some() || self.matching(it).iter().any(is_real);
         let mut seen = BTreeSet::new();
         for section in &self.document.sections {
             let unmatched = section
                 .selectors()
-                .filter(|it| !matches(it) && seen.insert(*it));
+                .filter(|it| seen.insert(*it) && !matches(it));
             warnings.extend(unmatched.map(|it| Warning::SelectorMatchesNothing {
                 line: section.line,
                 selector: it.to_string(),
             }));
         }
+        warnings
+    }
 
-        let is_testable = |section: &&Section| {
-            section
-                .pairs()
-                .any(|(from, to)| matches(from) && matches(&to.selector))
-        };
-        Findings {
-            expectations: self.document.expectations().filter(is_testable).count(),
-            failures: self.document.expectations().filter_map(failure).collect(),
-            warnings,
-        }
+    /// The entry because of which an expectation would test nothing.
+    fn unknown_name(&self, section: &Section) -> Option<Warning> {
+        let sources = section.from.iter();
+        let sources = sources.filter(|from| self.matching(from).is_empty());
+        let destinations = section.to.iter().filter(|to| {
+            to.selector.resource().is_none() && self.resolve(to).values().all(Vec::is_empty)
+        });
+
+        let mut entries = sources
+            .map(Selector::to_string)
+            .chain(destinations.map(|to| to.text.clone()));
+        Some(Warning::ExpectationTestsNothing {
+            line: section.line,
+            selector: entries.next()?,
+        })
     }
 
     /// The former and the current name of each node that the rules call by its former name.
@@ -106,18 +128,33 @@ impl Table {
     }
 
     /// Describes a pair of parties for which an expectation fails.
-    fn failure(&self, section: &Section, from: &Selector, to: &Destination) -> Option<Warning> {
+    fn unmet(&self, section: &Section) -> Option<Warning> {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
-        let reason = match (to.selector.resource(), &to.account) {
-            (Some(resource), _) => self.resource_failure(from, resource, expects_allowed)?,
-            (_, Some(account)) => {
-                self.login_failure(from, &to.selector, account, expects_allowed)?
+        let reason = section.pairs().find_map(|(from, to)| {
+            let is_tested = |party: &usize| !expects_allowed || self.is_promised(*party, from, to);
+            let tested =
+                |parties: &[usize]| Vec::from_iter(parties.iter().copied().filter(is_tested));
+            let sources = tested(self.matching(from));
+
+            match (to.selector.resource(), &to.account) {
+                (Some(resource), _) => {
+                    self.resource_failure(&sources, from, resource, expects_allowed)
+                }
+                (_, Some(account)) => {
+                    let servers = tested(self.matching(&to.selector));
+                    let pairs = self.login_pairs(&sources, &servers, account);
+                    let mut pairs = pairs
+                        .into_iter()
+                        .filter(|it| self.is_meant(*it, &to.selector));
+                    pairs.find_map(|pair| self.login_failure(pair, from, account, expects_allowed))
+                }
+                (None, None) => self.targets(to).into_iter().find_map(|(target, parties)| {
+                    let ends = [sources.clone(), tested(&parties)];
+                    let found = self.counterexample(ends, &to.selector, &target, expects_allowed);
+                    Some(self.explain(&found?).reason)
+                }),
             }
-            (None, None) => {
-                self.explain(&self.counterexample(from, to, expects_allowed)?)
-                    .reason
-            }
-        };
+        })?;
         Some(Warning::ExpectationUnmet {
             line: section.line,
             expects_allowed,
@@ -125,59 +162,78 @@ impl Table {
         })
     }
 
+    /// Whether `is = "allowed"` is about a party. The stand-ins of its own selectors have the least
+    /// access, so the others add nothing. A new private replica or phone must not break it.
+    fn is_promised(&self, party: usize, from: &Selector, to: &Destination) -> bool {
+        let Some(selector) = self.stands_for(party) else {
+            return !self.is_private[party];
+        };
+        let is_guest_of_user = matches!(self.parties[party], Party::Machine(at)
+            if self.inventory.machines[at].host.is_some() && self.inventory.machines[at].owner.is_some());
+        !is_guest_of_user && [from.without_account(), &to.selector].contains(&selector)
+    }
+
     fn counterexample(
         &self,
-        from: &Selector,
-        to: &Destination,
+        [mut sources, destinations]: [Vec<usize>; 2],
+        selector: &Selector,
+        target: &Target,
         expects_allowed: bool,
     ) -> Option<Question> {
-        let sources = self.matching(from);
-        for (ports, mut destinations) in self.resolve(to) {
-            // Otherwise a new private replica would break every expectation that a machine reaches
-            // everyone.
-            destinations.retain(|party| !expects_allowed || !self.is_private[*party]);
-
-            let fails = |(from, to)| {
-                let ports = ports.clone();
-                self.contradiction(Question { from, to, ports }, expects_allowed)
-            };
-            let found = if to.selector == Selector::SameOwner {
-                let mut pairs = self.sample_pairs_of_same_owner(sources, &destinations);
-                pairs.find_map(fails)
-            } else {
-                self.sample_pairs(sources, &destinations).find_map(fails)
-            };
-            if found.is_some() {
-                return found;
-            }
+        // A denial holds for most sources, because none of their rows leads there.
+        if !expects_allowed {
+            let rows = self.rows_to(&destinations, target);
+            sources.retain(|it| self.as_source[*it].intersection(&rows).next().is_some());
         }
-        None
+
+        let fails = |(from, to)| {
+            let target = target.clone();
+            self.contradiction(Question { from, to, target }, expects_allowed)
+        };
+        if *selector == Selector::SameOwner {
+            let mut pairs = self.sample_pairs_of_same_owner(&sources, &destinations);
+            pairs.find_map(fails)
+        } else {
+            self.sample_pairs(&sources, &destinations).find_map(fails)
+        }
+    }
+
+    /// The rows that open some of a target's ports at one of these parties.
+    fn rows_to(&self, destinations: &[usize], target: &Target) -> RowSet {
+        let mut all = RowSet::default();
+        for party in destinations {
+            all.add_all(&self.as_destination[*party]);
+        }
+
+        let asked = target.ports.clone().unwrap_or_else(Ports::all);
+        let opens = |row: &usize| !self.rows[*row].ports.intersection(&asked).is_empty();
+        let mut rows = RowSet::default();
+        all.iter().filter(opens).for_each(|row| rows.insert(row));
+        rows
     }
 
     /// The part of a question whose answer is not the expected one.
-    fn contradiction(&self, question: Question, expects_allowed: bool) -> Option<Question> {
-        let Question { from, to, .. } = question;
-        if from == to {
+    fn contradiction(&self, mut question: Question, expects_allowed: bool) -> Option<Question> {
+        if question.from == question.to {
             return None;
         }
 
         // The links between programs follow from other rules, and must not decide an expectation
         // without ports.
-        let mut rows = self.rows(from, to);
-        if question.ports.is_none() && rows.all(|row| matches!(row.origin, Origin::Links { .. })) {
+        let has_only_links = self
+            .rows_for(&question)
+            .all(|row| matches!(row.origin, Origin::Links { .. }));
+        if question.target.ports.is_none() && has_only_links {
             return expects_allowed.then_some(question);
         }
         if expects_allowed {
             return (!self.is_allowed(&question)).then_some(question);
         }
 
-        let asked = question.ports.unwrap_or_else(Ports::all);
-        let open = self.ports(from, to).intersection(&asked);
-        (!open.is_empty()).then_some(Question {
-            from,
-            to,
-            ports: Some(open),
-        })
+        let asked = question.target.ports.take().unwrap_or_else(Ports::all);
+        let open = self.open_ports(&question).intersection(&asked);
+        question.target.ports = Some(open.clone());
+        (!open.is_empty()).then_some(question)
     }
 }
 

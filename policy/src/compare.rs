@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use wire::Name;
+
 use crate::check::groups;
+use crate::selector::Selector;
 use crate::ssh::Permit;
-use crate::table::Row;
 use crate::{Party, Ports, Relation, Table};
 
 /// A change of access: each source gains or loses the same access to each destination.
@@ -12,12 +14,16 @@ use crate::{Party, Ports, Relation, Table};
 pub struct AccessChange {
     /// Whether the access is gained; otherwise it is lost.
     pub is_gained: bool,
+    /// Whether it concerns parties that do not exist yet.
+    pub is_future: bool,
     /// Names of parties.
     pub sources: Vec<String>,
     /// Names of parties, or resources.
     pub destinations: Vec<String>,
     /// The traffic; empty for resources.
     pub ports: Ports,
+    /// HTTPS services that fare differently from others on their port, such as `service:wiki`.
+    pub services: Vec<String>,
     /// The accounts for SSH, such as `ssh:root`.
     pub logins: Vec<String>,
     /// If present, the change applies only to the pairs with this relation.
@@ -25,10 +31,10 @@ pub struct AccessChange {
 }
 
 /// The access that parties gain or lose. Gains come first: they are the greater risk, and callers
-/// shorten the list.
+/// shorten the list. Parties that do not exist yet have nothing to lose.
 ///
 /// # Panics
-/// If the tables have different parties; see [`Table::compile`].
+/// If the tables have different parties; see [`Table::for_preview`].
 #[must_use]
 pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     let differences =
@@ -36,9 +42,8 @@ pub fn compare(before: &Table, after: &Table) -> Vec<AccessChange> {
     let mut changes = collect([before, after], Effects::affected, differences);
     changes.extend(crate::grants::changes(before, after));
 
-    changes.sort_by(|one, other| {
-        (!one.is_gained, &one.sources).cmp(&(!other.is_gained, &other.sources))
-    });
+    changes.retain(|change| change.is_gained || !change.is_future);
+    changes.sort_by_cached_key(|it| (!it.is_gained, it.is_future, it.sources.clone()));
     changes
 }
 
@@ -51,6 +56,7 @@ pub fn kept(before: &Table, after: &Table) -> Vec<AccessChange> {
     let common = |old: &Access, new: &Access| [(true, old.without(&old.without(new)))];
     let mut kept = collect([before, after], Effects::reached, common);
     kept.extend(crate::grants::kept(before, after));
+    kept.retain(|access| !access.is_future);
     kept.sort_by(|one, other| one.sources.cmp(&other.sources));
     kept
 }
@@ -65,14 +71,15 @@ fn collect<const N: usize>(
     assert_eq!(before.parties, after.parties);
 
     let parties = 0..after.parties.len();
-    let senders = parties
-        .clone()
-        .filter(|party| !matches!(after.parties[*party], Party::Internet(_)));
-    let sources = groups(senders, |party| {
-        (&before.as_source[party], &after.as_source[party])
+    let is_future = |party| after.stands_for(party).is_some();
+    let sources = groups(parties.clone().filter(|it| after.is_client(*it)), |party| {
+        let rows = [before, after].map(|table| &table.as_source[party]);
+        (is_future(party), rows)
     });
-    let destinations = groups(parties, |party| {
-        (&before.as_destination[party], &after.as_destination[party])
+    let destinations = groups(parties.filter(|it| after.is_server(*it)), |party| {
+        let rows = [before, after].map(|table| &table.as_destination[party]);
+        let services = Vec::from_iter(after.https_services(party));
+        (is_future(party), rows, services)
     });
 
     let effects = Effects::new([before, after], &destinations);
@@ -106,6 +113,7 @@ fn collect<const N: usize>(
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Traffic {
     is_gained: bool,
+    is_future: bool,
     access: Access,
     relation: Option<Relation>,
 }
@@ -114,26 +122,46 @@ struct Traffic {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Access {
     ports: Ports,
+    /// The HTTPS services that the proxy serves, with their ports.
+    services: BTreeSet<(Name, crate::Traffic)>,
     logins: BTreeSet<Permit>,
 }
 
 impl Access {
-    fn of(rows: &[&Row]) -> Self {
+    fn of(table: &Table, pair: (usize, usize), relation: Relation) -> Self {
+        let rows = |service| table.evaluate(pair, relation, service);
+        let services = table
+            .https_services(pair.1)
+            .filter(|(name, port)| rows(Some(*name)).any(|row| row.ports.contains(*port)));
         Self {
-            ports: rows.iter().map(|row| row.ports.clone()).collect(),
-            logins: rows.iter().filter_map(|row| row.login.clone()).collect(),
+            ports: rows(None).map(|row| row.ports.clone()).collect(),
+            services: services.map(|(name, port)| (name.clone(), port)).collect(),
+            logins: rows(None).filter_map(|row| row.login.clone()).collect(),
         }
     }
 
     fn without(&self, other: &Self) -> Self {
         Self {
             ports: self.ports.without(&other.ports),
+            services: &self.services - &other.services,
             logins: &self.logins - &other.logins,
         }
     }
 
+    /// Names the port of HTTPS services if it has all of them, and otherwise only the services.
+    fn simplified(mut self, table: &Table, to: usize) -> Self {
+        for (name, port) in table.https_services(to) {
+            if !self.services.contains(&(name.clone(), port)) {
+                self.ports = self.ports.without(&port.into());
+            }
+        }
+        self.services
+            .retain(|(_, port)| !self.ports.contains(*port));
+        self
+    }
+
     fn is_empty(&self) -> bool {
-        self.ports.is_empty() && self.logins.is_empty()
+        self.ports.is_empty() && self.services.is_empty() && self.logins.is_empty()
     }
 }
 
@@ -145,17 +173,18 @@ fn selected_traffic<const N: usize>(
     select: impl Fn(&Access, &Access) -> [(bool, Access); N],
 ) -> Vec<Traffic> {
     let [same, unrelated] = [Relation::SameOwner, Relation::Unrelated].map(|relation| {
-        let [old, new] = tables.map(|table| {
-            let rows: Vec<&Row> = table.rows_if(from, to, relation).collect();
-            Access::of(&rows)
-        });
-        select(&old, &new)
+        let [old, new] = tables.map(|table| Access::of(table, (from, to), relation));
+        select(&old, &new).map(|(is_gained, access)| (is_gained, access.simplified(tables[1], to)))
     });
+    let is_future = [from, to]
+        .iter()
+        .any(|it| tables[1].stands_for(*it).is_some());
 
     let mut all = vec![];
     for ((is_gained, same), (_, unrelated)) in same.into_iter().zip(unrelated) {
         let traffic = |access, relation| Traffic {
             is_gained,
+            is_future,
             access,
             relation,
         };
@@ -182,11 +211,15 @@ fn describe(
         destinations = table.owners.related(&destinations, &sources, relation);
     }
 
-    let labels = |parties: &BTreeSet<usize>| parties.iter().map(|it| table.label(*it)).collect();
+    let services = traffic.access.services.iter();
     (!destinations.is_empty()).then(|| AccessChange {
         is_gained: traffic.is_gained,
-        sources: labels(&sources),
-        destinations: labels(&destinations),
+        is_future: traffic.is_future,
+        sources: table.labels(&sources),
+        destinations: table.labels(&destinations),
+        services: services
+            .map(|(name, _)| format!("service:{name}"))
+            .collect(),
         logins: traffic
             .access
             .logins
@@ -196,6 +229,32 @@ fn describe(
         ports: traffic.access.ports,
         relation: traffic.relation,
     })
+}
+
+impl Table {
+    /// Whether a party opens connections. The stand-in of a service or an exit only serves.
+    pub(crate) fn is_client(&self, party: usize) -> bool {
+        let only_serves = matches!(
+            self.stands_for(party),
+            Some(Selector::Service(_) | Selector::Exit(_))
+        );
+        !only_serves && !matches!(self.parties[party], Party::Internet(_))
+    }
+
+    /// Whether a party is more than the imaginary machine in front of an imaginary exit.
+    fn is_server(&self, party: usize) -> bool {
+        !matches!(
+            (self.parties[party], self.stands_for(party)),
+            (Party::Machine(_), Some(Selector::Exit(_)))
+        )
+    }
+
+    /// The display names of parties. The stand-ins of one selector share theirs.
+    pub(crate) fn labels(&self, parties: &BTreeSet<usize>) -> Vec<String> {
+        let mut labels = Vec::from_iter(parties.iter().map(|party| self.label(*party)));
+        labels.dedup();
+        labels
+    }
 }
 
 /// The access that the rows of two tables grant, independent of their row numbers.
@@ -219,7 +278,8 @@ impl Effects {
             }
 
             let rows = table.rows.iter();
-            let traffic = rows.map(|row| (&row.ports, &row.login, row.needs_same_owner));
+            let traffic =
+                rows.map(|row| (&row.ports, row.service(), &row.login, row.needs_same_owner));
             let effects = traffic.zip(groups_of_rows);
             let number = |effect| {
                 *numbers

@@ -82,7 +82,7 @@ impl<'a> Comparer<'a> {
             return Some(files::changes(&before, &own));
         }
 
-        let merged = || self.valid.merged(&self.valid.heads()).0;
+        let merged = || self.valid.merged(&self.valid.heads());
         let present = self.present.get_or_init(merged);
         self.budget.pay_for_comparison_with(present);
         Some(files::changes(present, &own))
@@ -105,7 +105,7 @@ impl<'a> Comparer<'a> {
         }
 
         match &version.header.parents[..] {
-            parents if self.valid.version(id).is_some() => Some(self.valid.merged(parents).0),
+            parents if self.valid.version(id).is_some() => Some(self.valid.merged(parents)),
             [] => Some(PolicyFiles::new()),
             [parent] => {
                 let parent = self.all.version(parent)?;

@@ -40,8 +40,10 @@ pub struct Entries {
 /// An admin's change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a record. A CNAME replaces an earlier one.
+    /// Adds a record.
     Add(DomainName, Value),
+    /// Replaces all records of a name with this one.
+    Replace(DomainName, Value),
     /// Removes the records of a name: all, those of one kind, or the one with this value.
     Remove(DomainName, Option<Kind>, Option<Value>),
     /// Replaces the name servers of a domain. Without any, the domain resolves as usual again.
@@ -86,9 +88,10 @@ pub enum DnsError {
     OutsideMesh(IpAddr),
     /// A name would have a CNAME and other records (RFC 1034 section 3.6.2).
     #[error(
-        "a name with a CNAME cannot have other records: remove them with `hopmesh dns remove` first"
+        "the name already has the record `{0}`, and a CNAME must be a name's only record: add \
+         --replace, or remove that one first"
     )]
-    Alias,
+    Alias(Value),
     /// Aliases would lead back to their start.
     #[error("this CNAME would lead back to itself: choose another target")]
     Loop,
@@ -151,11 +154,10 @@ impl Entries {
     fn with_record(&self, name: &DomainName, value: &Value) -> Result<Vec<Value>, DnsError> {
         let mut values = self.records.get(name).cloned().unwrap_or_default();
         let is_alias = value.kind() == Kind::Cname;
-        if values
-            .iter()
-            .any(|other| (other.kind() == Kind::Cname) != is_alias)
-        {
-            return Err(DnsError::Alias);
+        let excludes =
+            |other: &&Value| *other != value && (is_alias || other.kind() == Kind::Cname);
+        if let Some(other) = values.iter().find(excludes) {
+            return Err(DnsError::Alias(other.clone()));
         }
         if matches!(value, Value::Cname(target) if self.leads_to(target, name)) {
             return Err(DnsError::Loop);
@@ -178,10 +180,6 @@ impl Entries {
             }
         }
 
-        // A name has at most one alias, so a new one replaces the old one.
-        if is_alias {
-            values.clear();
-        }
         if !values.contains(value) {
             values.push(value.clone());
         }
@@ -203,6 +201,16 @@ impl Entries {
 }
 
 impl Change {
+    /// Whether it only removes something.
+    #[must_use]
+    pub fn is_removal(&self) -> bool {
+        match self {
+            Self::Add(..) | Self::Replace(..) => false,
+            Self::Remove(..) => true,
+            Self::Forward(_, servers) => servers.is_empty(),
+        }
+    }
+
     /// The files after this change.
     ///
     /// # Errors
@@ -216,6 +224,10 @@ impl Change {
                 name,
                 &entries.with_record(name, value)?,
             )),
+            Self::Replace(name, value) => {
+                let without = files::with(files, &format!("{RECORDS}{name}"), "");
+                Self::Add(name.clone(), value.clone()).apply(&without)
+            }
             Self::Remove(name, kind, value) => {
                 let mut values = entries.records.get(name).cloned().unwrap_or_default();
                 let is_selected = |other: &mut Value| {

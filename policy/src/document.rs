@@ -196,12 +196,22 @@ impl Parser<'_> {
         if self.text.len() > FILES_LENGTH_MAX {
             return Err(self.error(
                 FILES_LENGTH_MAX,
-                "the document is too long: combine rules with tags",
+                format!(
+                    "the document has more than {FILES_LENGTH_MAX} bytes: combine rules with tags"
+                ),
             ));
         }
 
         let raw: RawDocument = toml::from_str(self.text).map_err(|error| {
-            self.error(error.span().map_or(0, |span| span.start), error.message())
+            let start = error.span().map_or(0, |span| span.start);
+            let rest = self.text.get(start..).unwrap_or_default();
+            match ["[allow]", "[expect]"]
+                .into_iter()
+                .find(|it| rest.starts_with(it))
+            {
+                Some(header) => self.error(start, format!("write [{header}], with two brackets")),
+                None => self.error(start, error.message()),
+            }
         })?;
 
         let default = raw.default.ok_or_else(|| self.error(0, NO_DEFAULT))?;
@@ -323,9 +333,15 @@ impl Parser<'_> {
     }
 
     fn error(&self, offset: usize, message: impl Into<String>) -> DocumentError {
+        let line = self.line(offset);
+        let lookalike = self
+            .text
+            .lines()
+            .nth(line - 1)
+            .and_then(wire::text::lookalike);
         DocumentError {
-            line: self.line(offset),
-            message: message.into(),
+            line,
+            message: lookalike.unwrap_or_else(|| message.into()),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::table::{Origin, Row};
 use crate::{Party, Ports, Table};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use wire::Name;
 use wire::user::Owner;
 
 /// Whether one party may reach another.
@@ -17,25 +18,43 @@ pub struct Question {
     pub from: usize,
     /// The number of the destination.
     pub to: usize,
+    /// What the source wants there.
+    pub target: Target,
+}
+
+/// What a source wants from a destination.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Target {
     /// All of this traffic must be allowed. `None` asks whether any traffic is.
     pub ports: Option<Ports>,
+    /// The HTTPS service that the source names at that port.
+    pub service: Option<Name>,
+}
+
+impl From<Option<Ports>> for Target {
+    fn from(ports: Option<Ports>) -> Self {
+        Self {
+            ports,
+            service: None,
+        }
+    }
 }
 
 /// One question for each pair of some sources and destinations. There is at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Questions {
     sources: Vec<usize>,
-    destinations: Vec<(Option<Ports>, usize)>,
+    destinations: Vec<(Target, usize)>,
 }
 
 impl Questions {
     /// All questions. In a large network, these are too many to collect.
     pub fn iter(&self) -> impl Iterator<Item = Question> {
         self.sources.iter().flat_map(|from| {
-            self.destinations.iter().map(|(ports, to)| Question {
+            self.destinations.iter().map(|(target, to)| Question {
                 from: *from,
                 to: *to,
-                ports: ports.clone(),
+                target: target.clone(),
             })
         })
     }
@@ -80,17 +99,17 @@ impl Table {
     /// Never: there is at least one question.
     #[must_use]
     pub fn decisive(&self, questions: &Questions) -> Question {
-        let mut by_ports = BTreeMap::<&Option<Ports>, Vec<usize>>::new();
-        for (ports, to) in &questions.destinations {
-            by_ports.entry(ports).or_default().push(*to);
+        let mut by_target = BTreeMap::<&Target, Vec<usize>>::new();
+        for (target, to) in &questions.destinations {
+            by_target.entry(target).or_default().push(*to);
         }
 
-        let samples = by_ports.iter().flat_map(|(ports, destinations)| {
+        let samples = by_target.iter().flat_map(|(target, destinations)| {
             let pairs = self.sample_pairs(&questions.sources, destinations);
             pairs.map(|(from, to)| Question {
                 from,
                 to,
-                ports: (*ports).clone(),
+                target: (*target).clone(),
             })
         });
         let first =
@@ -102,14 +121,14 @@ impl Table {
         &self,
         text: &str,
         ports: Option<&Ports>,
-    ) -> Result<Vec<(Option<Ports>, usize)>, String> {
+    ) -> Result<Vec<(Target, usize)>, String> {
         let address = text.parse::<IpAddr>().ok();
         if let Some(party) = self
             .inventory
             .find(text)
             .or_else(|| self.party_at(address?, None))
         {
-            return Ok(vec![(ports.cloned(), party)]);
+            return Ok(vec![(ports.cloned().into(), party)]);
         }
         if address.is_some() {
             return Err(format!(
@@ -118,30 +137,26 @@ impl Table {
             ));
         }
 
-        // Other texts are selectors, or else the bare name of a service. Without `ports`, the
-        // question is about the ports that the selector or the service has.
-        let destination = text.parse().or_else(|_| format!("service:{text}").parse());
-        if matches!(
-            &destination,
-            Ok(Destination {
-                selector: Selector::SameOwner,
-                ..
-            })
-        ) {
-            return Err(format!(
-                "{text} is only for rules: ask about a machine, or user:NAME"
-            ));
-        }
-        let groups = destination
-            .map(|destination| self.resolve(&destination))
-            .unwrap_or_default();
+        // Without `ports`, the question is about those that the selector or the service has.
         let mut found = vec![];
-        for (published, parties) in groups {
-            found.extend(
-                parties
-                    .into_iter()
-                    .map(|party| (ports.or(published.as_ref()).cloned(), party)),
-            );
+        if let Ok(destination) = Destination::of_question(text) {
+            if destination.selector == Selector::SameOwner {
+                return Err(format!(
+                    "{text} is only for rules: ask about a machine, or user:NAME"
+                ));
+            }
+            for (published, parties) in self.resolve(&destination) {
+                let ports = ports.or(published.as_ref());
+                for party in parties {
+                    let targets = match (&destination.selector, ports) {
+                        (Selector::Service(name), Some(ports)) => {
+                            self.split_by_service(party, name.as_ref(), ports)
+                        }
+                        _ => vec![ports.cloned().into()],
+                    };
+                    found.extend(targets.into_iter().map(|target| (target, party)));
+                }
+            }
         }
 
         if found.is_empty() {
@@ -153,17 +168,39 @@ impl Table {
         Ok(found)
     }
 
-    /// Whether the traffic in a question is allowed.
-    #[must_use]
-    pub fn is_allowed(&self, question: &Question) -> bool {
-        let allowed = self.ports(question.from, question.to);
-        question.from == question.to
-            || question
-                .ports
-                .as_ref()
-                .map_or(!allowed.is_empty(), |ports| {
-                    ports.without(&allowed).is_empty()
-                })
+    /// The parties of a destination, grouped by what a client wants from them. Each HTTPS service
+    /// is a target of its own.
+    pub(crate) fn targets(&self, to: &Destination) -> BTreeMap<Target, Vec<usize>> {
+        let mut targets = BTreeMap::<Target, Vec<usize>>::new();
+        for (ports, parties) in self.resolve(to) {
+            let Selector::Service(name) = &to.selector else {
+                return [(ports.into(), parties)].into();
+            };
+            let ports = ports.unwrap_or_default();
+            for party in parties {
+                for target in self.split_by_service(party, name.as_ref(), &ports) {
+                    targets.entry(target).or_default().push(party);
+                }
+            }
+        }
+        targets
+    }
+
+    /// One target for each HTTPS service of this name among `ports`, and one for the other ports.
+    fn split_by_service(&self, party: usize, name: Option<&Name>, ports: &Ports) -> Vec<Target> {
+        let mut others = ports.clone();
+        let mut targets = vec![];
+        for instance in self.instances(party, name) {
+            if instance.is_https && ports.contains(instance.traffic) {
+                others = others.without(&instance.traffic.into());
+                targets.push(Target {
+                    ports: Some(instance.traffic.into()),
+                    service: Some(instance.name.clone()),
+                });
+            }
+        }
+        targets.extend((!others.is_empty()).then(|| Some(others).into()));
+        targets
     }
 
     /// Decides a question and gives the reason.
@@ -171,15 +208,13 @@ impl Table {
     pub fn explain(&self, question: &Question) -> Explanation {
         let Question { from, to, .. } = *question;
         let is_allowed = self.is_allowed(question);
-        let ports = question
-            .ports
-            .clone()
-            .unwrap_or_else(|| self.ports(from, to));
+        let Target { ports, service } = question.target.clone();
+        let ports = ports.unwrap_or_else(|| self.open_ports(question));
 
         // The first row that allows some of the traffic is the reason; the others are details.
         let is_relevant = |row: &&Row| is_allowed && !row.ports.intersection(&ports).is_empty();
         let mut origins = vec![];
-        for row in self.rows(from, to).filter(is_relevant) {
+        for row in self.rows_for(question).filter(is_relevant) {
             if !origins.contains(&&row.origin) {
                 origins.push(&row.origin);
             }
@@ -203,13 +238,18 @@ impl Table {
         let mut details: Vec<String> = origins
             .map(|origin| format!("also: {}", self.describe(origin, from).0))
             .collect();
+        if is_allowed && from != to && service.is_none() {
+            details.extend(self.closed_services(from, to, &ports));
+        }
         // No rule can open a private replica, so the closest rule would mislead.
         if !is_allowed && !self.is_private[to] {
             details.extend(self.closest_rule(question));
             details.extend(self.rego_errors.get(&(from, to)).map(ToString::to_string));
         }
 
-        let subject = format!("{} → {} {ports}", self.label(from), self.label(to));
+        let service = service.map(|name| format!(" for {name}"));
+        let [from, to] = [from, to].map(|party| self.label(party));
+        let subject = format!("{from} → {to} {ports}{}", service.unwrap_or_default());
         Explanation {
             is_allowed,
             reason: format!("{}: {why}", subject.trim_end()),
@@ -217,6 +257,16 @@ impl Table {
             line,
             details,
         }
+    }
+
+    /// The sentence about the HTTPS services that stay closed behind these open ports.
+    fn closed_services(&self, from: usize, to: usize, ports: &Ports) -> Option<String> {
+        let is_closed = |(name, traffic): &(&Name, _)| {
+            ports.contains(*traffic) && !self.allows_service(from, to, *traffic, name)
+        };
+        let closed = Vec::from_iter(self.https_services(to).filter(is_closed).map(|it| it.0));
+        (!closed.is_empty())
+            .then(|| format!("but not for the HTTPS service {}", list(&closed, " or ")))
     }
 
     /// The reason for a denial, with its document and line.
@@ -318,6 +368,14 @@ impl Table {
             mismatches.push(self.is_not(question.from, &rule.from));
         }
 
+        if let (Selector::Service(Some(named)), Some(wanted)) =
+            (&to.selector, &question.target.service)
+            && named != wanted
+        {
+            mismatches.push(format!("it is not for {wanted}"));
+            return mismatches;
+        }
+
         let resolved = self
             .resolve(to)
             .into_iter()
@@ -332,6 +390,7 @@ impl Table {
             .map_or_else(|| to.ports.clone(), |(ports, _)| ports)
             .unwrap_or_else(Ports::all);
         let missing = question
+            .target
             .ports
             .clone()
             .unwrap_or_default()

@@ -12,6 +12,11 @@ use wire::policy::PolicyFiles;
 /// The name of the document with the rules.
 pub const RULES: &str = "access.toml";
 
+/// Precedes the name of a file in that of the note about its conflict.
+const CONFLICT: &str = "conflict in ";
+/// Characters of a [`digest`]: 80 bits, against accidents.
+const DIGEST_LENGTH: usize = 16;
+
 /// The document of a network without a policy.
 const TEMPLATE: &str = r#"# With "deny", machines can reach only what a rule allows. `hopmesh policy --help` shows the syntax.
 default = "allow"
@@ -76,11 +81,13 @@ pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec
     lines.filter_map(|tag| tag.parse().ok()).collect()
 }
 
-/// A copy of the files in which one file has a new text. An empty text removes the file.
+/// A copy of the files in which one file has a new text, which settles its conflict. An empty text
+/// removes the file.
 #[must_use]
 pub fn with(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
     let mut files = files.clone();
     files.insert(name.to_owned(), text.to_owned());
+    files.remove(&format!("{CONFLICT}{name}"));
     files.retain(|_, text| !text.is_empty());
     files
 }
@@ -130,30 +137,71 @@ pub fn can_deny(name: &str) -> bool {
     name == RULES || is_rego(name) || guest_of(name).is_some()
 }
 
-/// A copy of `ours` in which the files that `is_covered` selects by name allow only what `theirs`
-/// allow too.
+/// A copy of `signed` without the access that the change from `base` to `held` has taken away. Other
+/// changes since `base` apply, except in a Rego document, which cannot be divided.
 #[must_use]
-pub fn intersection(
-    ours: &PolicyFiles,
-    theirs: &PolicyFiles,
-    is_covered: impl Fn(&str) -> bool,
+pub fn without_removed(
+    signed: &PolicyFiles,
+    base: &PolicyFiles,
+    held: &PolicyFiles,
 ) -> PolicyFiles {
-    let mut files = ours.clone();
-    let differing = changes(ours, theirs).into_keys();
-    for name in differing.filter(|name| is_covered(name)) {
-        let [our, their] = [ours, theirs].map(|files| text(files, &name));
-        let common = if name == RULES {
-            merge::intersect(our, their).unwrap_or_else(|| our.to_owned())
+    let mut files = signed.clone();
+    for name in changes(base, held).into_keys() {
+        let [present, before, after] = [signed, base, held].map(|files| text(files, &name));
+        let remaining = if present == after || !can_deny(&name) {
+            continue;
+        } else if name == RULES {
+            merge::without_removed(present, before, after).unwrap_or_else(|| after.to_owned())
         } else if is_rego(&name) {
             String::new()
-        } else if guest_of(&name).is_some() {
-            let tags = our.lines().filter(|tag| their.lines().any(|it| it == *tag));
-            tags.map(|tag| format!("{tag}\n")).collect()
         } else {
-            continue;
+            let has = |text: &str, tag: &str| text.lines().any(|it| it == tag);
+            let tags = present
+                .lines()
+                .filter(|it| !has(before, it) || has(after, it));
+            tags.map(|tag| format!("{tag}\n")).collect()
         };
-        files = with(&files, &name, &common);
+        if remaining != present {
+            files = with(&files, &name, &remaining);
+        }
     }
+    files
+}
+
+/// Identifies the files that decide about access. A preview is valid while this stays the same.
+#[must_use]
+pub fn digest(files: &PolicyFiles) -> String {
+    let deciding = Vec::from_iter(files.iter().filter(|(name, _)| can_deny(name)));
+    let hash = wire::ChunkId(wire::secret::sha256(&[&wire::cbor::encode(&deciding)]));
+    format!("{:.DIGEST_LENGTH$}", hash.to_string())
+}
+
+/// The files that admins have changed at the same time, until one of them settles that. Each comes
+/// with a description.
+pub fn conflicts(files: &PolicyFiles) -> impl Iterator<Item = (&str, &str)> {
+    let notes = files.iter();
+    notes.filter_map(|(name, text)| Some((name.strip_prefix(CONFLICT)?, text.trim_end())))
+}
+
+/// Whether a file is the note of a conflict.
+#[must_use]
+pub fn is_conflict(name: &str) -> bool {
+    name.starts_with(CONFLICT)
+}
+
+/// Notes a conflict in a file of its own, which later versions keep.
+pub(crate) fn note_conflict(files: &mut PolicyFiles, name: &str, description: &str) {
+    if !is_conflict(name) {
+        files.insert(format!("{CONFLICT}{name}"), format!("{description}\n"));
+    }
+}
+
+/// A copy of the files in which an admin has signed this text of a document. That settles all
+/// conflicts.
+#[must_use]
+pub fn with_document(files: &PolicyFiles, name: &str, text: &str) -> PolicyFiles {
+    let mut files = with(files, name, text);
+    files.retain(|name, _| !is_conflict(name));
     files
 }
 

@@ -78,13 +78,13 @@ impl Table {
     /// Describes a machine for which an expectation about a resource fails.
     pub(crate) fn resource_failure(
         &self,
+        sources: &[usize],
         from: &Selector,
         to: &Resource,
         is_allowed: bool,
     ) -> Option<String> {
         let wanted: Vec<Grant> = to.grants(from.uid()).collect();
-        let mut machines = self
-            .matching(from)
+        let mut machines = sources
             .iter()
             .copied()
             .filter(|it| self.is_source(from, *it));
@@ -315,34 +315,35 @@ fn collect<const N: usize>(
     select: impl Fn(&BTreeSet<Grant>, &BTreeSet<Grant>) -> [(bool, Vec<String>); N],
 ) -> impl Iterator<Item = AccessChange> {
     let mut alike = BTreeMap::<_, Vec<usize>>::new();
-    for machine in 0..after.inventory.machines.len() {
+    for machine in (0..after.inventory.machines.len()).filter(|it| after.is_client(*it)) {
+        let is_future = after.stands_for(machine).is_some();
         alike
-            .entry((before.grants(machine), after.grants(machine)))
+            .entry((before.grants(machine), after.grants(machine), is_future))
             .or_default()
             .push(machine);
     }
 
-    let mut changes = BTreeMap::<(bool, Vec<String>), BTreeSet<usize>>::new();
-    for ((old, new), machines) in alike {
-        for change in select(&old, &new) {
-            changes.entry(change).or_default().extend(&machines);
+    let mut changes = BTreeMap::<(bool, Vec<String>, bool), BTreeSet<usize>>::new();
+    for ((old, new, is_future), machines) in alike {
+        for (is_gained, resources) in select(&old, &new) {
+            let change = changes.entry((is_gained, resources, is_future));
+            change.or_default().extend(&machines);
         }
     }
-    changes.retain(|(_, destinations), _| !destinations.is_empty());
+    changes.retain(|(_, resources, _), _| !resources.is_empty());
 
-    changes
-        .into_iter()
-        .map(|((is_gained, destinations), machines)| AccessChange {
+    changes.into_iter().map(
+        |((is_gained, destinations, is_future), machines)| AccessChange {
             is_gained,
-            sources: machines
-                .into_iter()
-                .map(|machine| after.label(machine))
-                .collect(),
+            is_future,
+            sources: after.labels(&machines),
             destinations,
             ports: Ports::default(),
+            services: vec![],
             logins: vec![],
             relation: None,
-        })
+        },
+    )
 }
 
 /// Describes everything that `grants` allow and `others` do not.

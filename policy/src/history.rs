@@ -4,8 +4,9 @@
 //! changes without seeing each other's. All nodes then merge them in the same way, and the next
 //! version replaces them all.
 
-use crate::files;
+use crate::files::{self, RULES};
 use crate::limits::HEADS_MAX;
+use crate::{edits, merge};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,27 +110,38 @@ impl History {
         heads
     }
 
-    /// The merged files of these versions, and the names of files that could not be merged.
+    /// The merged files of these versions, with a note for each [conflict](files::conflicts).
     #[must_use]
-    pub fn merged(&self, ids: &[ChunkId]) -> (PolicyFiles, Vec<String>) {
-        let files_of =
-            |version: Option<&PolicyVersion>| version.map(|it| self.files(it)).unwrap_or_default();
+    pub fn merged(&self, ids: &[ChunkId]) -> PolicyFiles {
         let mut versions = self.latest_first(ids).into_iter().take(HEADS_MAX);
         let Some(latest) = versions.next() else {
-            return Default::default();
+            return PolicyFiles::new();
         };
-        let mut merged = files_of(Some(latest));
-        let mut conflicts = vec![];
+        let mut merge = Merge::of(self.files(latest));
         let mut included = self.ancestors(latest.id);
         for version in versions {
             let ancestors = self.ancestors(version.id);
             let base = self.base(&included.intersection(&ancestors).copied().collect());
-            let (files, unmerged) = files::merge(&base, &merged, &files_of(Some(version)));
-            merged = files;
-            conflicts.extend(unmerged);
+            merge.add(&base, &self.files(version));
             included.extend(ancestors);
         }
-        (merged, conflicts)
+        merge.finish()
+    }
+
+    /// The files from which a series of void versions has started, up to this one. `all` has the
+    /// void versions too. `None` if a version is missing.
+    #[must_use]
+    pub fn before_void(&self, version: &PolicyVersion, all: &Self) -> Option<PolicyFiles> {
+        let (mut valid, mut void) = (BTreeSet::new(), BTreeSet::new());
+        let mut open = version.header.parents.clone();
+        while let Some(id) = open.pop() {
+            if self.versions.contains_key(&id) {
+                valid.insert(id);
+            } else if void.insert(id) {
+                open.extend(&all.version(&id)?.header.parents);
+            }
+        }
+        Some(self.merged(&Vec::from_iter(valid)))
     }
 
     /// The files that two admins both started from, given the versions that both knew. These were
@@ -178,5 +190,61 @@ impl History {
             .collect();
         versions.sort_by_key(|version| Reverse((version.header.number, version.id)));
         versions
+    }
+}
+
+/// Concurrent versions that are being merged.
+struct Merge {
+    /// The files that decide, as every version of Hopmesh computes them.
+    files: PolicyFiles,
+    /// The rules with the comments and the order of all versions.
+    text: String,
+    /// The description of each conflict, by file.
+    conflicts: BTreeMap<String, String>,
+}
+
+impl Merge {
+    fn of(files: PolicyFiles) -> Self {
+        Self {
+            text: files::rules(&files).to_owned(),
+            files,
+            conflicts: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, base: &PolicyFiles, theirs: &PolicyFiles) {
+        let [old_rules, their_rules] = [base, theirs].map(files::rules);
+        if self.text == old_rules {
+            their_rules.clone_into(&mut self.text);
+        } else if their_rules != old_rules
+            && let Some(combined) = edits::combine(old_rules, &self.text, their_rules)
+        {
+            self.text = combined.text;
+            let clash = combined.clash.map(|it| (RULES.to_owned(), it));
+            self.conflicts.extend(clash);
+        }
+
+        let (files, unmerged) = files::merge(base, &self.files, theirs);
+        self.files = files;
+        let describe = |name| (name, "only the later change applies".to_owned());
+        self.conflicts.extend(unmerged.into_iter().map(describe));
+    }
+
+    /// The better text counts only if it allows the same.
+    fn finish(mut self) -> PolicyFiles {
+        if let Some(rules) = self.files.get_mut(RULES).filter(|it| **it != self.text) {
+            *rules = match merge::difference(rules, &self.text) {
+                None => self.text,
+                Some(statement) => {
+                    let conflict = self.conflicts.entry(RULES.to_owned());
+                    conflict.or_insert_with(|| edits::disagreement(&statement));
+                    edits::with_comments(rules, &self.text)
+                }
+            };
+        }
+        for (name, description) in &self.conflicts {
+            files::note_conflict(&mut self.files, name, description);
+        }
+        self.files
     }
 }

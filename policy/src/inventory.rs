@@ -60,6 +60,8 @@ pub struct ServicePort {
     pub name: Name,
     /// Its protocol and port.
     pub traffic: Traffic,
+    /// Whether the node's proxy serves it with HTTPS, and so knows which service a client wants.
+    pub is_https: bool,
 }
 
 /// One end of a flow.
@@ -185,14 +187,14 @@ impl Inventory {
         selectors
     }
 
-    /// The names and ports of the services on each machine that has any, by its position.
-    pub(crate) fn services_by_machine(&self) -> BTreeMap<usize, Vec<(Name, Traffic)>> {
+    /// The services on each machine that has any, by its position.
+    pub(crate) fn services_by_machine(&self) -> BTreeMap<usize, Vec<ServicePort>> {
         let mut by_owner = BTreeMap::<_, Vec<_>>::new();
         for service in &self.services {
             let instances = by_owner
                 .entry((service.node, service.guest.as_ref()))
                 .or_default();
-            instances.push((service.name.clone(), service.traffic));
+            instances.push(service.clone());
         }
 
         let of_machine = |(at, machine): (usize, &Machine)| {

@@ -7,8 +7,8 @@
 //! members, guests, services ─▶ Inventory ──┘            └─▶ check, compare  expectations, and the effect of a change
 //! ```
 //!
-//! Packets, explanations and previews all use the same [`Table`], so they cannot disagree. Rules
-//! only allow, so their order does not matter.
+//! Packets, explanations and previews all ask `evaluator`, so they cannot disagree. `future` adds
+//! machines that do not exist yet. Rules only allow, so their order does not matter.
 
 mod addresses;
 mod check;
@@ -16,9 +16,12 @@ mod compare;
 mod comparer;
 pub mod dns;
 mod document;
+mod edits;
+mod evaluator;
 mod explain;
 pub mod files;
 mod filter;
+mod future;
 mod grants;
 mod history;
 mod inventory;
@@ -41,8 +44,10 @@ pub use check::Findings;
 pub use compare::{AccessChange, compare, kept};
 pub use comparer::Comparer;
 pub use document::{Document, DocumentError};
-pub use explain::{Explanation, Question, Questions};
+pub use edits::rebase;
+pub use explain::{Explanation, Question, Questions, Target};
 pub use filter::{Filter, FlowTable, InboundFilter};
+pub use future::Prospects;
 pub use history::History;
 pub use inventory::{Inventory, Machine, Party, ServicePort};
 pub use owners::Relation;

@@ -16,6 +16,8 @@ pub(crate) const ACCOUNT_LENGTH_MAX: usize = 64;
 /// Maximum number of concurrent versions that are merged: more admins than ever edit during one
 /// partition.
 pub(crate) const HEADS_MAX: usize = wire::record::REPORTED_VERSIONS_MAX;
+/// Characters of a rule that the description of a conflict quotes: a few lines on a terminal.
+pub(crate) const QUOTED_RULE_LENGTH_MAX: usize = 200;
 
 /// Number of flows whose verdict is remembered, per direction (32 KiB). Other flows only cost a
 /// lookup in the rules.
@@ -30,8 +32,9 @@ pub(crate) const FLOW_LIFE_INTERVALS: u64 = 3;
 /// Lowest port that Linux, macOS and Windows assign to clients.
 pub(crate) const EPHEMERAL_PORT_MIN: u16 = 32_768;
 
-/// Names with DNS records in the zone. Every version of the policy contains all of them.
-pub const DNS_NAMES_MAX: usize = 256;
+/// Names with DNS records in the zone. Every version of the policy contains all of them, and so
+/// many take about half of its room.
+pub const DNS_NAMES_MAX: usize = 2048;
 /// Domains with their own name servers, and separately, names with records outside the zone. The
 /// host's resolver needs a route for each, and systemd-resolved takes 256 per link, of which the
 /// reverse zones may need half.

@@ -1,12 +1,12 @@
-//! Merges concurrent changes to the document, without conflicts.
+//! Decides what concurrent changes of the document allow. All versions of Hopmesh must get the same
+//! result, so this must never change; `edits` only makes the text better.
 //!
 //! The unit is a statement: one source with one destination. Statements and ports that either admin
-//! has added are kept, and those that either has removed are removed. A merge of lines would report
-//! a conflict whenever both append a rule.
+//! has added are kept, and those that either has removed are removed.
 
-use crate::Ports;
 use crate::document::{Document, Section, SectionKind};
 use crate::selector::{Destination, Selector};
+use crate::{Ports, Resource};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ports of each statement of a document.
@@ -92,30 +92,59 @@ pub(crate) fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
     Some(merged.join("\n") + "\n").filter(|text| Document::parse(text).is_ok())
 }
 
-/// A document that allows only what both of these allow. `None` if one is not valid.
-pub(crate) fn intersect(ours: &str, theirs: &str) -> Option<String> {
-    let our = Document::parse(ours).ok()?;
-    let their = Document::parse(theirs).ok()?;
-
-    // Start from one that denies by default. The default of the other one covers no privileges.
-    let (text, document, other) = if our.allows_all && !their.allows_all {
-        (theirs, &their, &our)
-    } else {
-        (ours, &our, &their)
+/// Describes a statement that two documents do not have alike, if there is one.
+pub(crate) fn difference(one: &str, other: &str) -> Option<String> {
+    let (Ok(one), Ok(other)) = (Document::parse(one), Document::parse(other)) else {
+        return Some("the default".to_owned());
     };
-    let in_other = Statements::of(other);
-    let keep = |subject: &Subject<'_>, ports: Ports| {
-        let (kind, _, to, account) = subject;
-        let is_privileged = account.is_some() || to.resource().is_some_and(|it| it.is_privileged());
-        if *kind != SectionKind::Allow || (other.allows_all && !is_privileged) {
+    if one.allows_all != other.allows_all {
+        return Some("the default".to_owned());
+    }
+
+    let [one, other] = [&one, &other].map(Statements::of);
+    let mut subjects = one.0.keys().chain(other.0.keys());
+    let (_, from, to, _) = subjects.find(|it| one.ports(it) != other.ports(it))?;
+    Some(format!("{from} → {to}"))
+}
+
+/// The document `signed`, without the access that the change from `base` to `held` has taken away.
+/// `None` if a text is not a valid document.
+pub(crate) fn without_removed(signed: &str, base: &str, held: &str) -> Option<String> {
+    let parse = |text: &str| Document::parse(text).ok();
+    let (present, before, after) = (parse(signed)?, parse(base)?, parse(held)?);
+    let [in_base, in_held] = [&before, &after].map(Statements::of);
+
+    let is_privileged = |(_, _, to, account): &Subject<'_>| {
+        account.is_some() || to.resource().is_some_and(Resource::is_privileged)
+    };
+    let remaining = |subject: &Subject<'_>, ports: Ports| {
+        if subject.0 != SectionKind::Allow || (after.allows_all && !is_privileged(subject)) {
             return ports;
         }
-        ports.intersection(&in_other.ports(subject))
+        ports.without(&in_base.ports(subject).without(&in_held.ports(subject)))
+    };
+    let head = |text: &str, document: &Document| {
+        Vec::from_iter(text.lines().take(document.default_line).map(str::to_owned))
     };
 
-    let head = text.lines().take(document.default_line).map(str::to_owned);
-    let lines: Vec<String> = head.chain(sections(text, document, keep)).collect();
-    Some(lines.join("\n") + "\n").filter(|text| Document::parse(text).is_ok())
+    // No rule can take anything away from the default "allow", so the held rules replace it.
+    let mut lines = if present.allows_all && !after.allows_all {
+        let ordinary = |subject: &Subject<'_>, ports| match subject.0 {
+            SectionKind::Allow if !is_privileged(subject) => ports,
+            SectionKind::Allow | SectionKind::Expect { .. } => Ports::default(),
+        };
+        [head(held, &after), sections(held, &after, ordinary)].concat()
+    } else {
+        head(signed, &present)
+    };
+    lines.extend(sections(signed, &present, remaining));
+
+    let text = lines.join("\n") + "\n";
+    parse(&text)?;
+    Some(match difference(&text, signed) {
+        Some(_) => text,
+        None => signed.to_owned(),
+    })
 }
 
 /// One line for the default and for each statement.

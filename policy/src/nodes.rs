@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wire::{Name, NodeId};
 
 use crate::selector::Selector;
-use crate::{Inventory, Machine, Party, Traffic};
+use crate::{Inventory, Machine, Party, ServicePort};
 
 /// The positions of the nodes in an inventory, in two orders. Equal keys keep the inventory's order.
 #[derive(Debug)]
@@ -40,12 +40,12 @@ pub(crate) fn matches(
     inventory: &Inventory,
     parties: &[Party],
     nodes: &Nodes,
-    services: &BTreeMap<usize, Vec<(Name, Traffic)>>,
+    services: &BTreeMap<usize, Vec<ServicePort>>,
 ) -> BTreeMap<Selector, Vec<usize>> {
     let mut matches = BTreeMap::<Selector, Vec<usize>>::new();
     for (number, party) in parties.iter().enumerate() {
         let instances = services.get(&number).into_iter().flatten();
-        let names = instances.flat_map(|(name, _)| [Some(name.clone()), None]);
+        let names = instances.flat_map(|it| [Some(it.name.clone()), None]);
         for selector in inventory
             .selectors(*party)
             .into_iter()

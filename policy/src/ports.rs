@@ -70,6 +70,11 @@ impl Ports {
         self.bounds == [0, END]
     }
 
+    /// The lowest traffic in the set.
+    pub(crate) fn first(&self) -> Option<Traffic> {
+        self.bounds.first().copied().map(Traffic)
+    }
+
     /// The traffic in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
@@ -128,6 +133,8 @@ impl Ports {
             return name.to_owned();
         }
         let text = |range: Range<u32>| match (range.start % PORTS, (range.end - 1) % PORTS) {
+            // The port of a service that is not published yet.
+            (0, 0) => "?".to_owned(),
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first}-{last}"),
         };

@@ -16,11 +16,25 @@ impl RowSet {
             return;
         };
         if word >= self.others.len() {
-            let mut others = std::mem::take(&mut self.others).into_vec();
-            others.resize(word + 1, 0);
-            self.others = others.into();
+            self.grow_to(word + 1);
         }
         self.others[word] |= bit;
+    }
+
+    pub(crate) fn add_all(&mut self, other: &Self) {
+        self.first |= other.first;
+        if self.others.len() < other.others.len() {
+            self.grow_to(other.others.len());
+        }
+        for (ours, theirs) in self.others.iter_mut().zip(&other.others) {
+            *ours |= theirs;
+        }
+    }
+
+    fn grow_to(&mut self, words: usize) {
+        let mut others = std::mem::take(&mut self.others).into_vec();
+        others.resize(words, 0);
+        self.others = others.into();
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = usize> {

@@ -63,6 +63,10 @@ pub(crate) struct Destination {
 impl Selector {
     /// Parses an entry of `from`.
     pub(crate) fn source(text: &str) -> Result<Self, String> {
+        // Nodes of 0.3 would deny everything after such a source, so it cannot be trimmed.
+        if text.trim_ascii() != text && !text.contains("uid/") {
+            return Err(format!("{text:?}: remove the space around the name"));
+        }
         let (machines, uid) = split_user(text)?;
         match (machines.parse()?, uid) {
             (Self::Service(_) | Self::Exit(_) | Self::Resource(_) | Self::SameOwner, _) => Err(
@@ -240,6 +244,11 @@ impl fmt::Display for Selector {
 }
 
 impl Destination {
+    /// Parses one end of a question: a selector, or else the bare name of a service.
+    pub(crate) fn of_question(text: &str) -> Result<Self, String> {
+        text.parse().or_else(|_| format!("service:{text}").parse())
+    }
+
     fn for_ssh(selector: Selector, account: ssh::Account, text: String) -> Result<Self, String> {
         if !selector.can_match_nodes() {
             return Err(format!(

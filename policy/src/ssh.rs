@@ -304,42 +304,42 @@ impl Table {
         })
     }
 
-    /// Describes a pair of machines for which an expectation about an account fails.
+    /// Describes a pair of machines if an expectation about an account fails for it.
     pub(crate) fn login_failure(
         &self,
+        pair: (usize, usize),
         from: &Selector,
-        to: &Selector,
         account: &Account,
         expects_allowed: bool,
     ) -> Option<String> {
-        let pairs = self.login_pairs(self.matching(from), self.matching(to), account);
-        let mut pairs = pairs.into_iter().filter(|pair| self.is_meant(*pair, to));
+        let client = &self.inventory.machines[pair.0];
+        let is_for_source = |permit: &Permit| match (permit.caller, from.uid()) {
+            (Caller::Uid(granted), Some(expected)) => granted == expected,
+            _ => true,
+        };
+        let mut permits = self
+            .permits(pair.0, pair.1)
+            .filter(|it| is_for_source(it.0));
 
-        pairs.find_map(|pair| {
-            let client = &self.inventory.machines[pair.0];
-            let is_for_source = |permit: &Permit| match (permit.caller, from.uid()) {
-                (Caller::Uid(granted), Some(expected)) => granted == expected,
-                _ => true,
-            };
-            let mut permits = self
-                .permits(pair.0, pair.1)
-                .filter(|it| is_for_source(it.0));
-
-            if expects_allowed {
-                let is_allowed = permits.any(|(it, _)| it.account.covers(account, client));
-                return (!is_allowed).then(|| self.explain_with(pair, account, None).reason);
-            }
-            let overlaps = |it: &Account| it.covers(account, client) || account.covers(it, client);
-            let found = permits.find(|(it, _)| overlaps(&it.account))?;
-            Some(self.explain_with(pair, account, Some(found)).reason)
-        })
+        if expects_allowed {
+            let is_allowed = permits.any(|(it, _)| it.account.covers(account, client));
+            return (!is_allowed).then(|| self.explain_with(pair, account, None).reason);
+        }
+        let overlaps = |it: &Account| it.covers(account, client) || account.covers(it, client);
+        let found = permits.find(|(it, _)| overlaps(&it.account))?;
+        Some(self.explain_with(pair, account, Some(found)).reason)
     }
 
     /// Like [`Table::sample_pairs`], for nodes.
     ///
     /// Equal rows do not mean equal logins: `ssh:{user}` grants `ssh:ana` to Ana alone. So each user
     /// whose name occurs as an account gets samples of her own, and all others share theirs.
-    fn login_pairs(&self, from: &[usize], to: &[usize], asked: &Account) -> Vec<(usize, usize)> {
+    pub(crate) fn login_pairs(
+        &self,
+        from: &[usize],
+        to: &[usize],
+        asked: &Account,
+    ) -> Vec<(usize, usize)> {
         let accounts = self.document.granted_accounts().chain([asked]);
         let accounts: BTreeSet<&Account> = accounts.collect();
 

@@ -8,13 +8,14 @@
 //! Parties are numbered, and the first numbers are the positions of the machines in the inventory.
 
 use crate::addresses::Addresses;
+use crate::future::StandIns;
 use crate::nodes::{Nodes, matches};
-use crate::owners::{Owners, Relation};
+use crate::owners::Owners;
 use crate::resource::Links;
 use crate::row_set::RowSet;
 use crate::selector::{Destination, Selector};
 use crate::ssh::Permit;
-use crate::{Document, Grant, Inventory, Machine, Party, Ports, Traffic};
+use crate::{Document, Grant, Inventory, Machine, Party, Ports, ServicePort, Traffic};
 use ipnet::IpNet;
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,16 @@ pub(crate) struct Row {
     pub(crate) needs_same_owner: bool,
 }
 
+impl Row {
+    /// The only service for which its rule opens the port.
+    pub(crate) fn service(&self) -> Option<&Name> {
+        let Origin::Rule { service, .. } = &self.origin else {
+            return None;
+        };
+        service.as_ref()
+    }
+}
+
 /// Why a row exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
@@ -88,7 +99,8 @@ pub struct Table {
     /// name of another.
     pub(crate) matches: BTreeMap<Selector, Vec<usize>>,
     nodes: Nodes,
-    services: BTreeMap<usize, Vec<(Name, Traffic)>>,
+    services: BTreeMap<usize, Vec<ServicePort>>,
+    pub(crate) stand_ins: StandIns,
     addresses: Addresses,
     pub(crate) owners: Owners,
     pub(crate) rows: Vec<Row>,
@@ -107,6 +119,16 @@ impl Table {
     /// gives the tables of two documents the same parties.
     #[must_use]
     pub fn compile(document: Arc<Document>, inventory: Inventory, prefixes: &[IpNet]) -> Self {
+        Self::compile_with(document, inventory, prefixes, StandIns::new())
+    }
+
+    /// Like [`Table::compile`], for an inventory with imaginary parties.
+    pub(crate) fn compile_with(
+        document: Arc<Document>,
+        inventory: Inventory,
+        prefixes: &[IpNet],
+        stand_ins: StandIns,
+    ) -> Self {
         let parties = inventory.parties(document.prefixes().chain(prefixes.iter().copied()));
         let nodes = Nodes::of(&inventory);
         let services = inventory.services_by_machine();
@@ -128,10 +150,12 @@ impl Table {
             matches,
             nodes,
             services,
+            stand_ins,
         };
         // This comes before all rows: rules need `work:NAME`, and `add_row` must know the private
         // replicas.
         let sets = table.match_replicas();
+        table.match_stand_ins();
         document.rules().for_each(|rule| table.add_logins(rule));
 
         if document.allows_all {
@@ -203,6 +227,19 @@ impl Table {
 
         self.add_links_of_rego();
         self
+    }
+
+    /// Lets `work:NAME` and `exit:NAME` match their stand-ins, which lack the grant or the name.
+    fn match_stand_ins(&mut self) {
+        for (number, party) in self.parties.iter().enumerate() {
+            if let (Party::Machine(_), Some(selector @ Selector::Work(_)))
+            | (Party::Internet(_), Some(selector @ Selector::Exit(Some(_)))) =
+                (party, self.stand_ins.get(party))
+            {
+                let parties = self.matches.entry(selector.clone()).or_default();
+                parties.push(number);
+            }
+        }
     }
 
     fn add_rule(&mut self, sources: &[usize], to: &Destination, line: usize) {
@@ -342,73 +379,11 @@ impl Table {
             .ok()
     }
 
-    /// Whether a rule lets a node send anything to the internet behind an exit.
-    #[must_use]
-    pub fn allows_exit(&self, node: NodeId, exit: NodeId) -> bool {
-        let from = self
-            .position_of(node)
-            .and_then(|at| self.parties.binary_search(&Party::Machine(at)).ok());
-        let pair = from.zip(self.internet_behind(exit));
-        pair.is_some_and(|(from, to)| self.rows(from, to).next().is_some())
-    }
-
     /// The number of the party with an address. Addresses outside the mesh and its subnets belong
     /// to `internet`.
     #[must_use]
     pub fn party_at(&self, address: IpAddr, internet: Option<usize>) -> Option<usize> {
         self.addresses.party_at(address, internet)
-    }
-
-    /// Whether one party may send this traffic to another. Allocates nothing.
-    #[must_use]
-    pub fn allows(&self, from: usize, to: usize, traffic: Traffic) -> bool {
-        self.rows(from, to).any(|row| row.ports.contains(traffic))
-    }
-
-    /// Like [`Table::allows`], without the traffic that no rule names, such as DNS at an exit.
-    pub(crate) fn allows_explicitly(&self, from: usize, to: usize, traffic: Traffic) -> bool {
-        self.rows(from, to)
-            .any(|row| !row.is_implied && row.ports.contains(traffic))
-    }
-
-    /// Like [`Table::allows`], without the rules for other services.
-    pub(crate) fn allows_service(
-        &self,
-        from: usize,
-        to: usize,
-        traffic: Traffic,
-        name: &Name,
-    ) -> bool {
-        let is_for_other = |row: &Row| matches!(&row.origin, Origin::Rule { service: Some(other), .. } if other != name);
-        self.rows(from, to)
-            .any(|row| row.ports.contains(traffic) && !is_for_other(row))
-    }
-
-    /// Whether a rule allows one party to send everything to another.
-    #[must_use]
-    pub fn allows_all(&self, from: usize, to: usize) -> bool {
-        self.rows(from, to).any(|row| row.ports.is_all())
-    }
-
-    pub(crate) fn ports(&self, from: usize, to: usize) -> Ports {
-        self.rows(from, to).map(|row| row.ports.clone()).collect()
-    }
-
-    pub(crate) fn rows(&self, from: usize, to: usize) -> impl Iterator<Item = &Row> {
-        self.rows_if(from, to, self.owners.relation(from, to))
-    }
-
-    /// The rows that two parties would have if they were related in this way.
-    pub(crate) fn rows_if(
-        &self,
-        from: usize,
-        to: usize,
-        relation: Relation,
-    ) -> impl Iterator<Item = &Row> {
-        self.as_source[from]
-            .intersection(&self.as_destination[to])
-            .map(|row| &self.rows[row])
-            .filter(move |row| !row.needs_same_owner || relation == Relation::SameOwner)
     }
 
     /// The parties that a selector matches, in ascending order.
@@ -430,9 +405,8 @@ impl Table {
         };
         let mut groups = BTreeMap::<_, Vec<usize>>::new();
         for machine in parties {
-            let instances = self.services.get(machine).into_iter().flatten();
-            let wanted = instances.filter(|(own, _)| name.as_ref().is_none_or(|name| own == name));
-            let published: Ports = wanted.map(|(_, traffic)| (*traffic).into()).collect();
+            let wanted = self.instances(*machine, name.as_ref());
+            let published: Ports = wanted.map(|it| it.traffic.into()).collect();
             let ports = published.intersection(to.ports.as_ref().unwrap_or(&published));
             if !ports.is_empty() {
                 groups.entry(Some(ports)).or_default().push(*machine);
@@ -441,8 +415,34 @@ impl Table {
         groups
     }
 
+    /// The instances of a service on a party, or of all its services.
+    pub(crate) fn instances<'a>(
+        &'a self,
+        party: usize,
+        name: Option<&'a Name>,
+    ) -> impl Iterator<Item = &'a ServicePort> {
+        let instances = self.services.get(&party).into_iter().flatten();
+        instances.filter(move |it| name.is_none_or(|name| it.name == *name))
+    }
+
+    /// The name and port of each HTTPS service on a party.
+    pub(crate) fn https_services(&self, party: usize) -> impl Iterator<Item = (&Name, Traffic)> {
+        let instances = self.instances(party, None).filter(|it| it.is_https);
+        instances.map(|it| (&it.name, it.traffic))
+    }
+
     /// The display name of a party, with its user: `laptop (ana)`.
     pub(crate) fn label(&self, party: usize) -> String {
+        if let Some(selector) = self.stands_for(party) {
+            let kind = match self.parties[party] {
+                Party::Machine(at) if self.inventory.machines[at].host.is_some() => "guest",
+                Party::Machine(_) => "machine",
+                Party::Subnet(_) => "subnet",
+                Party::Internet(_) => "exit",
+            };
+            return format!("{selector} (future {kind})");
+        }
+
         match self.parties[party] {
             Party::Machine(at) => {
                 let machine = &self.inventory.machines[at];

@@ -2,7 +2,10 @@
 
 mod documents;
 mod examples;
+mod future;
+mod holds;
 mod merging;
+mod previews;
 mod reference;
 mod resources;
 mod size;
@@ -16,7 +19,7 @@ use wire::NodeId;
 use wire::user::Owner;
 
 /// Builds a network from lines like `nas server git=3000 exit`: a name (`phone@nas` for a guest),
-/// tags, TCP services, an owner with groups (`~ana,ops`), and whether it is an exit or an admin. The
+/// tags, TCP services (HTTPS at port 443), an owner with groups (`~ana,ops`), and whether it is an exit or an admin. The
 /// machine at position N has the addresses 10.7.0.N+1 and fd07::N+1.
 pub(crate) fn network(lines: &[&str]) -> Inventory {
     let prefixes = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
@@ -43,6 +46,7 @@ pub(crate) fn network(lines: &[&str]) -> Inventory {
                 guest: guest.clone(),
                 name: name.parse().unwrap(),
                 traffic,
+                is_https: port == "443",
             });
         }
         inventory.machines.push(Machine {

@@ -201,7 +201,7 @@ pub enum Problem {
     /// This machine cannot parse the policy, so it denies all traffic.
     PolicyUnreadable { file: String, reason: String },
     /// Two admins changed this file of the policy at the same time.
-    PolicyConflict { file: String },
+    PolicyConflict { file: String, edits: String },
     /// An expectation of the policy does not hold.
     ExpectationFails { failure: String },
     /// Rules call a machine by its former name.
@@ -224,6 +224,8 @@ pub enum Problem {
         cause: ForwardingObstacle,
         is_chosen: bool,
     },
+    /// The access policy allows this machine nothing through an exit.
+    ExitDenied { exit: String },
     /// The file with the chosen exit is damaged, so the kill switch is closed.
     ExitChoiceLost,
     /// This machine uses the fastest exit, but there is none, so the kill switch is closed.

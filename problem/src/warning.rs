@@ -47,12 +47,16 @@ pub enum Warning {
         expects_allowed: bool,
         reason: String,
     },
+    /// The expectation in this line names something that nothing else knows.
+    ExpectationTestsNothing { line: usize, selector: String },
     /// A selector in this line matches nothing.
     SelectorMatchesNothing { line: usize, selector: String },
     /// A rule calls a machine by its former name.
     RuleUsesFormerName { former: String, current: String },
-    /// Rules have no effect, because the default allows everything.
-    RulesWithoutEffect,
+    /// The rule in this line has no effect, because the default allows everything.
+    RulesWithoutEffect { line: usize },
+    /// Signing ends the report that two admins have changed this file at the same time.
+    ConflictSettled { file: String, edits: String },
     /// A Rego document fails for some machines.
     RegoDocumentFails { document: String, reason: String },
     /// The test of a change has covered only this many pairs of machines.
@@ -76,6 +80,10 @@ pub enum Warning {
     NoIdentityHeaders,
     /// An application leaves its port on 127.0.0.1 to other local users.
     ApplicationOnlyOnIpv6 { port: u16 },
+    /// The target of a service has failed its first health check.
+    TargetUnhealthy { target: String, reason: String },
+    /// The configuration declares the same service, and replaces this one at the next start.
+    ServiceConfigured,
     /// An HTTPS service has no certificate yet.
     CertificatePending { cause: CertificateError },
     /// The target of a forwarded port does not resolve.
@@ -162,10 +170,19 @@ impl fmt::Display for Warning {
                 f,
                 "{former} is now called {current}, and rules with the old name will stop matching"
             ),
-            Self::RulesWithoutEffect => f.write_str(
-                "rules other than deploy: and host: have no effect, because the default is \
-                 \"allow\"",
+            Self::ExpectationTestsNothing { line, selector } => write!(
+                f,
+                "line {line} tests nothing, because no rule, machine, user or invite has \
+                 {selector}: correct the name"
             ),
+            Self::RulesWithoutEffect { line } => write!(
+                f,
+                "the rule in line {line} has no effect, because the default is \"allow\": write \
+                 default = \"deny\", or keep only rules for ssh:, deploy: and host:"
+            ),
+            Self::ConflictSettled { file, edits } => {
+                write!(f, "signing settles the conflict in {file}, where {edits}")
+            }
             Self::RegoDocumentFails { document, reason } => {
                 write!(f, "{document} failed: {reason}")
             }
@@ -224,6 +241,14 @@ impl fmt::Display for Warning {
                 f,
                 "The application listens only on ::1, so any local user can listen on \
                  127.0.0.1:{port} and receive its requests. Make it listen on 127.0.0.1."
+            ),
+            Self::TargetUnhealthy { target, reason } => write!(
+                f,
+                "The target {target} does not work ({reason}). The name resolves only when it does."
+            ),
+            Self::ServiceConfigured => f.write_str(
+                "The configuration has this service too, and replaces it at the next start. Make \
+                 the change there.",
             ),
             Self::CertificatePending { cause } => write!(
                 f,

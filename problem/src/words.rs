@@ -402,11 +402,13 @@ impl Problem {
                  ({file} {reason})."
             ))
             .remedy("Upgrade Hopmesh, or run `hopmesh policy edit` as an admin."),
-            Self::PolicyConflict { file } => warning(format!(
-                "Two admins changed {file} at the same time, and only one of the changes \
-                 applies."
+            Self::PolicyConflict { file, edits } => warning(format!(
+                "Two admins changed {file} at the same time: {edits}."
             ))
-            .remedy("`hopmesh policy log` shows both."),
+            .remedy(
+                "Compare both in `hopmesh policy log`. Then repeat the change that you want, or \
+                 keep the result by signing it with `hopmesh policy edit`.",
+            ),
             Self::ExpectationFails { failure } => warning(format!(
                 "An expectation of the access policy fails: {failure}."
             ))
@@ -444,6 +446,12 @@ impl Problem {
                  damaged or cannot be read.",
             )
             .remedy("Run `hopmesh exit use MACHINE`, or `hopmesh exit use none`."),
+            Self::ExitDenied { exit } => error(format!(
+                "The access policy does not let this machine reach the internet through {exit}."
+            ))
+            .remedy(format!(
+                "An admin can add a rule to exit:{exit}. Until then, use another exit, or none."
+            )),
             Self::NoExit => error(
                 "The kill switch blocks this machine's internet traffic, because the network has \
                  no exit that an admin runs or has approved.",

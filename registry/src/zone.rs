@@ -95,6 +95,8 @@ pub struct Instance {
     pub labels: BTreeMap<String, String>,
     /// Whether its publisher reports it as healthy.
     pub is_healthy: bool,
+    /// Whether a health check stands behind that report.
+    pub is_checked: bool,
     /// Round trip to its node, if known; zero for this node.
     pub round_trip: Option<Duration>,
     /// Maximum time to cache an answer, in seconds.
@@ -104,9 +106,17 @@ pub struct Instance {
 /// The label of an instance that runs on a guest of its node. The value is the guest's name.
 pub const GUEST_LABEL: &str = "hopmesh.guest";
 
+/// The label of the record of an instance that has a health check. Its node adds it, and a zone has
+/// [`Instance::is_checked`] in its place.
+pub const CHECKED_LABEL: &str = "hopmesh.checked";
+
 /// The label of an instance whose server listens only on IPv4. Its node adds it, with the value
 /// `true`.
 pub const IPV4_ONLY_LABEL: &str = "hopmesh.ipv4-only";
+
+/// The label of a service whose proxy accepts HTTPS, and forwards the requests to the target. The
+/// value is `true`.
+pub const HTTPS_LABEL: &str = "hopmesh.https";
 
 /// The label that gives an instance a second service type in DNS, such as `http`.
 pub const TYPE_LABEL: &str = "type";
@@ -116,6 +126,12 @@ impl Instance {
     #[must_use]
     pub fn guest(&self) -> Option<&str> {
         self.labels.get(GUEST_LABEL).map(String::as_str)
+    }
+
+    /// Whether its node serves it with HTTPS.
+    #[must_use]
+    pub fn is_https(&self) -> bool {
+        self.labels.get(HTTPS_LABEL).is_some_and(|it| it == "true")
     }
 
     /// Whether its server refuses connections to the IPv6 address.

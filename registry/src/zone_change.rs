@@ -117,6 +117,7 @@ mod tests {
             port: 80,
             labels: BTreeMap::new(),
             is_healthy: true,
+            is_checked: true,
             round_trip: None,
             ttl_s: 60,
         }

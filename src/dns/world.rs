@@ -111,6 +111,7 @@ pub(crate) fn instance(node: &str, port: u16) -> Instance {
         port,
         labels: [].into(),
         is_healthy: true,
+        is_checked: true,
         round_trip: Some(Duration::from_millis(u64::from(number) - 1)),
         ttl_s: 10 + u32::from(number),
     }

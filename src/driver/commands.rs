@@ -4,73 +4,48 @@ use super::Driver;
 use super::{Rotated, params};
 use crate::dns::DnsView;
 use crate::error::{CallError, CallErrorKind, Pending};
-use crate::host::{HostManager, consent};
+use crate::host::{HostManager, RequestError, consent};
 use crate::store::StateDirectory;
 use crate::worker::vwire_devices::InternetAccess;
 use anyhow::Result;
-use overlay::{InviteRequest, Node};
+use overlay::state::StateFile;
+use overlay::{CommandError, InviteRequest, Node};
 use platform::clock;
 use std::net::IpAddr;
 use wire::Invite;
 
-/// What has become of a command whose write has failed. Each variant has the disk's error.
-enum Unsaved {
-    /// The Node has taken its entries back.
-    TakenBack(String),
-    /// It applies, and the write is retried.
-    Deferred(String),
-}
-
 impl Driver {
-    /// Carries out the outputs of a command, and reports whether its changes are on the disk.
-    ///
-    /// # Errors
-    /// If the command's entries cannot be written to the ledger; nothing has changed then. Or if
-    /// another state file cannot be written; the command has taken effect anyway, and the node
-    /// retries the write.
-    pub fn save(&mut self) -> Result<(), CallError> {
-        let message = match self.write_outputs() {
-            Ok(()) => return Ok(()),
-            Err(Unsaved::TakenBack(failure)) => {
-                format!("nothing has changed, because the decision cannot be saved: {failure}")
-            }
-            Err(Unsaved::Deferred(failure)) => format!(
-                "done, but not saved yet, so a reboot may undo it: {failure}; the node retries \
-                 every few seconds"
-            ),
-        };
-        Err(CallError::new(CallErrorKind::Internal, message))
-    }
-
-    fn write_outputs(&mut self) -> Result<(), Unsaved> {
-        self.files.clear_failure();
-        self.drain_outputs();
-
-        let failure = self.files.take_failure();
-        if self.node.take_unsaved() {
-            let failure = failure.unwrap_or_else(|| "the disk has rejected the ledger".to_owned());
-            return Err(Unsaved::TakenBack(failure));
-        }
-        failure.map(Unsaved::Deferred).map_or(Ok(()), Err)
-    }
-
     /// Creates an invite. The caller receives it only after it has been saved.
     ///
     /// # Errors
     /// If this node may not invite on these terms, or cannot save the invite.
     pub fn invite(&mut self, request: &InviteRequest) -> Result<Invite, CallError> {
-        self.begin_command();
-        let invite = self.node.invite(request, clock::now())?;
+        self.invite_after(request, |_| Ok(())).map(|((), it)| it)
+    }
 
-        let message = match self.write_outputs() {
-            Ok(()) => return Ok(invite),
-            Err(Unsaved::TakenBack(failure)) => {
-                format!("cannot save the invite, so nothing has changed: {failure}")
-            }
-            Err(Unsaved::Deferred(failure)) => format!("cannot save the invite: {failure}"),
-        };
-        self.node.forget_invite(&invite.id);
-        Err(CallError::new(CallErrorKind::Internal, message))
+    /// Runs a command and creates an invite, in one transaction.
+    ///
+    /// # Errors
+    /// Like [`Driver::transact`].
+    pub fn invite_after<T>(
+        &mut self,
+        request: &InviteRequest,
+        command: impl FnOnce(&mut Node) -> Result<T, CommandError>,
+    ) -> Result<(T, Invite), CallError> {
+        self.begin_command();
+        let mut id = None;
+        let invited = self.transact(|driver| {
+            driver.must_have_room(StateFile::Invites)?;
+            let done = command(&mut driver.node)?;
+            let invite = driver.node.invite(request, clock::now())?;
+            id = Some(invite.id);
+            Ok((done, invite))
+        });
+
+        if let (Err(_), Some(id)) = (&invited, id) {
+            self.node.forget_invite(&id);
+        }
+        invited
     }
 
     /// Replaces this machine's keys. When that has succeeded, the node ends with
@@ -105,6 +80,20 @@ impl Driver {
         command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> T,
     ) -> T {
         command(&mut self.host, &mut self.node, self.files.directory())
+    }
+
+    /// Runs a command that changes the routes which this machine advertises. It saves them itself.
+    ///
+    /// # Errors
+    /// That of the command.
+    pub fn change_offers(
+        &mut self,
+        command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> Result<(), RequestError>,
+    ) -> Result<(), CallError> {
+        let before = self.host.offers.clone();
+        self.with_host(command)?;
+        self.note_effect((!self.host.offers.is_same(&before)).into());
+        Ok(())
     }
 
     /// Prepares for the guests of wires, each given by an address. The workers get the access from

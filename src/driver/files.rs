@@ -12,9 +12,8 @@ use crate::store::{Fate, StateDirectory, StateFile, StoreError};
 /// The state directory while the node runs.
 pub(super) struct StateFiles {
     directory: StateDirectory,
-    /// The last write error. Commands clear it first, to learn whether their own changes were
-    /// saved.
-    failure: Option<String>,
+    /// The files whose writes the running command has caused, each with its first error.
+    tried: BTreeMap<overlay::state::StateFile, Option<String>>,
     /// State files whose last write failed, with the error.
     unwritten: BTreeMap<overlay::state::StateFile, String>,
     /// Why deferred writes could not be saved at the last attempt.
@@ -34,7 +33,7 @@ impl StateFiles {
         let port_owners = state::load_port_owners(&directory);
         let mut files = Self {
             directory,
-            failure: None,
+            tried: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             behind: None,
             guest_places,
@@ -112,6 +111,7 @@ impl StateFiles {
             self.append(stored, offset, bytes)
         };
 
+        let failure = self.tried.entry(file).or_default();
         let Err(error) = written else {
             if stored.has_reserve() {
                 log_reserve(self.directory.reserve(stored, offset + bytes.len()));
@@ -123,7 +123,7 @@ impl StateFiles {
         };
 
         let error = CallError::from(error);
-        self.failure = Some(error.to_string());
+        failure.get_or_insert_with(|| error.to_string());
         if self.unwritten.insert(file, error.to_string()).is_none() {
             tracing::error!("{error}");
         }
@@ -150,14 +150,19 @@ impl StateFiles {
         })
     }
 
-    /// Forgets earlier write errors, so that a command sees only its own.
-    pub(super) fn clear_failure(&mut self) {
-        self.failure = None;
+    /// Forgets earlier writes, so that a command sees only its own.
+    pub(super) fn forget_writes(&mut self) {
+        self.tried.clear();
     }
 
-    /// Takes the last write error since [`Self::clear_failure`].
-    pub(super) fn take_failure(&mut self) -> Option<String> {
-        self.failure.take()
+    /// Whether a file was to be written since [`Self::forget_writes`].
+    pub(super) fn has_tried(&self, file: overlay::state::StateFile) -> bool {
+        self.tried.contains_key(&file)
+    }
+
+    /// The error of such a write.
+    pub(super) fn failure_of(&self, file: overlay::state::StateFile) -> Option<&str> {
+        self.tried.get(&file)?.as_deref()
     }
 
     pub(super) fn guest_places(&self) -> &[GuestEndpoint] {

@@ -44,6 +44,7 @@ mod snapshots;
 pub mod speedtest;
 mod start;
 pub(crate) mod state;
+mod transaction;
 mod upkeep;
 mod version_0_2;
 mod views;
@@ -69,6 +70,7 @@ pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
 pub(crate) use start::{Interface, Member, Opened};
 pub use start::{Launch, StartParams};
+pub use transaction::Effect;
 pub use zone_watch::ZoneWatch;
 
 use std::collections::VecDeque;
@@ -116,6 +118,8 @@ pub struct Driver {
     rotation: KeyRotation,
     heartbeat: guest_leases::Heartbeat,
     files: StateFiles,
+    /// The effect of the running command.
+    effect: Option<Effect>,
     shared: Arc<Shared>,
     underlay: Arc<dyn Underlay>,
     network: Network,
@@ -214,6 +218,7 @@ impl Driver {
             discovery: Discovery::start(&settings, underlay.clone(), files.directory()),
             nat64: Nat64Discovery::start(underlay.clone(), device.name()),
             files,
+            effect: None,
             lifecycle: Lifecycle::new(clock::now()),
             pace: Pace::new(clock::now()),
             events: VecDeque::new(),
@@ -392,7 +397,6 @@ impl Driver {
     pub(crate) fn begin_command(&mut self) {
         self.pace.note_input(clock::now());
         self.read_wall_clock();
-        let _of_earlier_entries = self.node.take_unsaved();
     }
 
     /// Gives the Node the wall-clock time.

@@ -224,7 +224,8 @@ impl Services {
     }
 
     /// The users of these ports, for the next start.
-    pub(super) fn owners(&self) -> SavedOwners {
+    #[must_use]
+    pub fn owners(&self) -> SavedOwners {
         self.listeners.saved_owners()
     }
 
@@ -422,7 +423,8 @@ impl Services {
     /// One problem for each configured service that could not be published, and for each service
     /// that cannot be proxied or fails its health check. The Node reports names that belong to
     /// other members.
-    pub(super) fn problems(&self, node: &Node) -> Vec<Problem> {
+    #[must_use]
+    pub fn problems(&self, node: &Node) -> Vec<Problem> {
         let taken = node.naming().published_services().filter_map(|ours| {
             let (port, uids) = self.listeners.taken_from(ours)?;
             let users: Vec<_> = uids.iter().copied().map(user_name).collect();

@@ -57,6 +57,9 @@ const COMMON_NAME: StateFile = StateFile::precious("common-name");
 /// The user to whom each port of a published server belongs.
 const PORT_OWNERS: StateFile = StateFile::precious("port-owners");
 
+/// The latest removals of commands, so that repeating one succeeds.
+const REMOVALS: StateFile = StateFile::rebuildable("removals");
+
 /// New keys that this machine does not use yet.
 const ROTATION: StateFile = StateFile::precious("rotation");
 
@@ -490,6 +493,18 @@ pub(super) fn save_port_owners(
     owners: &SavedOwners,
 ) -> Result<(), StoreError> {
     directory.write_or_defer(PORT_OWNERS, &wire::cbor::encode(owners))
+}
+
+/// The removals that commands have made, latest first. Empty if the file is missing or damaged.
+pub(super) fn load_removals(directory: &StateDirectory) -> Vec<String> {
+    load_or_default(directory, REMOVALS)
+}
+
+/// Saves the removals that commands have made.
+pub(super) fn save_removals(directory: &StateDirectory, removals: &Vec<String>) {
+    if let Err(error) = directory.write_or_defer(REMOVALS, &wire::cbor::encode(removals)) {
+        tracing::warn!("{error}");
+    }
 }
 
 /// Decodes a file, unless it is missing or damaged.

@@ -49,7 +49,7 @@ fn for_command(error: &CommandError) -> Option<String> {
         ),
         CommandError::LoanTooLong => "add `--expires 1h`",
         CommandError::NoRootCopy => "print one with `hopmesh recovery create` first",
-        CommandError::NotWaiting(..) => "`hopmesh status` names the machines that wait",
+        CommandError::PolicyChanged => "check the effect of your change again",
         CommandError::NoSuchEntry(..) => {
             "`hopmesh status` and `hopmesh log` show the IDs of entries"
         }
@@ -124,9 +124,10 @@ fn for_command(error: &CommandError) -> Option<String> {
 fn for_user(error: &CommandError) -> Option<String> {
     let remedy = match error {
         CommandError::NoSuchUser(_) => "`hopmesh user list` lists them",
-        CommandError::UserExists(user) => {
-            &format!("`hopmesh invite --user {user}` prints another invite")
-        }
+        CommandError::UserExists(user) => &format!(
+            "change that one with `hopmesh group add` or `hopmesh user limit`; `hopmesh invite \
+                 --user {user}` prints another invite"
+        ),
         CommandError::FormerUser(_) => "choose another name",
         CommandError::UserNotApproved(user) => {
             &format!("if it should, an admin runs `hopmesh user approve {user}`")

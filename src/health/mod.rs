@@ -19,14 +19,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use overlay::{HealthCheck, PublishedService, Target};
 use problem::Problem;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::proxy::{Identity, UpstreamDialer, identity};
-use crate::sync::{Task, lock};
+use crate::sync::Task;
 use check::{CheckFailure, check};
 use judge::CheckHistory;
 use limits::{CHECKS_AT_ONCE_MAX, VERDICTS_MAX};
@@ -74,8 +74,8 @@ struct Check {
     is_guest: bool,
     /// Keeps a late verdict from an aborted task from being attributed to its successor.
     number: u32,
-    /// Why the service is unhealthy, and what to do.
-    problem: Mutex<Option<Problem>>,
+    /// The latest result, once there is one. The error says why the service is unhealthy.
+    result: watch::Sender<Option<Result<(), Problem>>>,
     shared: Arc<Shared>,
 }
 
@@ -154,7 +154,24 @@ impl Checker {
             .values()
             .map(|(check, _)| check)
             .filter(|check| !check.is_guest);
-        checks.filter_map(|check| lock(&check.problem).clone())
+        checks.filter_map(|check| check.result.borrow().clone()?.err())
+    }
+
+    /// Waits until a service has been checked, and returns the problem if that has failed.
+    pub(crate) fn failure_of(
+        &self,
+        identity: &Identity,
+    ) -> impl Future<Output = Option<Problem>> + use<> {
+        let check = self.running.get(identity);
+        let results = check.map(|(check, _)| check.result.subscribe());
+        async move {
+            results?
+                .wait_for(Option::is_some)
+                .await
+                .ok()?
+                .clone()?
+                .err()
+        }
     }
 
     /// Returns the next verdict. Cancel-safe.
@@ -183,7 +200,7 @@ impl Checker {
             needs_header: published.sends_proxy_header,
             is_guest: published.guest().is_some(),
             number: self.started,
-            problem: Mutex::default(),
+            result: watch::Sender::new(None),
             shared: self.shared.clone(),
         });
         self.started = self.started.wrapping_add(1);
@@ -237,7 +254,7 @@ impl Check {
             }
         }
 
-        *lock(&self.problem) = problem;
+        self.result.send_replace(Some(problem.map_or(Ok(()), Err)));
         let verdict = Verdict {
             identity: self.identity.clone(),
             is_healthy,

@@ -5,9 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use config::{DnsAccept, Settings};
 use overlay::{Node, RouteState};
 use platform::host::Zone;
+use policy::Traffic;
 use policy::dns::{DomainName, Server, Value};
 use wire::Name;
 use wire::credential::Admission;
+use wire::packet::protocol::UDP;
 
 use super::name_service::PORT;
 use crate::dns::{Rules, Servers, is_answerable};
@@ -105,6 +107,8 @@ impl Machine<'_> {
             } else if obstacle.is_none() {
                 applied.domains.extend(Zone::new(&name));
             }
+            // The entry stays in the rules, so that its names are not resolved outside the mesh.
+            let obstacle = obstacle.or_else(|| self.check_policy(servers).err());
 
             let value = servers
                 .iter()
@@ -206,6 +210,17 @@ impl Machine<'_> {
         }
 
         rules.set_servers(&name, Servers::Mesh(addresses));
+        Ok(())
+    }
+
+    fn check_policy(&self, servers: &[Server]) -> Result<(), String> {
+        let query = Traffic::new(UDP, PORT);
+        let mut addresses = servers.iter().filter_map(|server| self.address_of(server));
+        if addresses.all(|address| self.node.access().denies(address, query)) {
+            return Err(format!(
+                "the access policy does not let this machine reach udp/{PORT} of its servers"
+            ));
+        }
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay::CommandError;
-use wire::credential::PREFIXES_MAX;
+use wire::record::SUBNETS_MAX;
 
 use crate::store::StoreError;
 
@@ -15,7 +15,10 @@ pub enum RequestError {
     #[error(transparent)]
     Command(#[from] CommandError),
     /// No further subnet can be advertised.
-    #[error("this machine already advertises {PREFIXES_MAX} subnets: withdraw one first")]
+    #[error(
+        "a machine can advertise at most {SUBNETS_MAX} subnets, or 45 of IPv6, or 25 translated \
+         ones of IPv6: withdraw one, or advertise a wider prefix"
+    )]
     TooManySubnets,
     /// The subnet is advertised under another prefix.
     #[error("{subnet} is already advertised as {prefix}: withdraw that first")]

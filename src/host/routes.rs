@@ -12,7 +12,6 @@ use platform::host::{
 };
 use platform::underlay::Bridge;
 use wire::NetworkId;
-use wire::credential::PREFIXES_MAX;
 use wire::record::AdvertisedRoute;
 
 use super::RequestError;
@@ -39,12 +38,18 @@ pub(super) struct Bypass {
 }
 
 /// The routes that this machine advertises, as chosen by the user.
+#[derive(Clone)]
 pub struct Offers(pub(super) Vec<AdvertisedRoute>);
 
 impl Offers {
     /// Whether this machine advertises itself as an exit.
     pub(super) fn has_exit(&self) -> bool {
         self.0.iter().any(AdvertisedRoute::is_exit)
+    }
+
+    /// Whether both have the same routes, in any order.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.len() == other.0.len() && self.0.iter().all(|it| other.0.contains(it))
     }
 
     /// Advertises a subnet.
@@ -57,9 +62,6 @@ impl Offers {
         node.check_prefix(offer.prefix)?;
         let mut offers = self.0.clone();
         offers.retain(|other| other.prefix != offer.prefix);
-        if offers.iter().filter(|offer| !offer.is_exit()).count() >= PREFIXES_MAX {
-            return Err(RequestError::TooManySubnets);
-        }
         if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
             return Err(RequestError::AlreadyAdvertised {
                 subnet: offer.subnet(),
@@ -67,6 +69,9 @@ impl Offers {
             });
         }
         offers.push(offer);
+        if !AdvertisedRoute::all_fit(&offers) {
+            return Err(RequestError::TooManySubnets);
+        }
         self.replace(offers, node, directory)
     }
 

@@ -111,6 +111,7 @@ impl Error {
             CallErrorKind::Exists => Self::InUse(message),
             CallErrorKind::Denied
             | CallErrorKind::Precondition
+            | CallErrorKind::Outdated
             | CallErrorKind::NeedsRootKey
             | CallErrorKind::NeedsPolicy => Self::Denied(message),
             CallErrorKind::Timeout => io::Error::new(io::ErrorKind::TimedOut, message).into(),

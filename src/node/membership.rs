@@ -166,14 +166,13 @@ impl Node {
         let member = member.to_owned();
         let revoked = self.control.call(move |driver| {
             let change = driver
-                .node
-                .revoke(&member, clock::now())
-                .map_err(Error::of_command)?;
+                .transact(|driver| Ok(driver.node.revoke(&member, clock::now())?))
+                .map_err(Error::of_call)?;
             change
                 .warnings
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
-            driver.save().map_err(Error::of_call)
+            Ok(())
         });
         revoked.await
     }

@@ -56,7 +56,7 @@ impl Uplinks {
             let uplink = all.iter().find(|it| it.addresses.contains(source))?;
             Some(&uplink.name)
         };
-        let is_free = |name: &String| !excluded.contains(name) && !metered.contains(name);
+        let is_free = |name: &String| !is_listed(name, excluded) && !is_listed(name, metered);
 
         let use_of = |uplink: &Uplink, ip: IpAddr| {
             let name = &uplink.name;
@@ -66,9 +66,9 @@ impl Uplinks {
                 .filter_map(preferred)
                 .any(is_free);
             let is_other_preferred = preferred(ip.is_ipv4()).is_some_and(|it| it != name);
-            if excluded.contains(name) {
+            if is_listed(name, excluded) {
                 Use::Excluded
-            } else if metered.contains(name) && is_replaced {
+            } else if is_listed(name, metered) && is_replaced {
                 Use::Local
             } else if uplink.has_default_route && is_other_preferred {
                 Use::Backup
@@ -179,6 +179,15 @@ impl Uplinks {
     }
 }
 
+/// Whether a list has the name of an interface. An entry that ends in `*` stands for all names with
+/// that beginning.
+fn is_listed(name: &str, list: &[String]) -> bool {
+    list.iter().any(|entry| match entry.strip_suffix('*') {
+        Some(beginning) => name.starts_with(beginning),
+        None => name == entry,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -256,6 +265,8 @@ mod tests {
         let on_modem = laptop(&[MODEM], &["wwan0"], &["wwan0"]);
         assert!(!on_modem.allows_between(ip(MODEM), ip("192.168.8.1")));
         assert_eq!(on_modem.excluded_route(), Some("wwan0"));
+        let by_pattern = laptop(&[CABLE], &["ww*"], &[]);
+        assert!(by_pattern.is_excluded("wwan0") && by_pattern.excluded_route().is_none());
         assert!(!on_modem.is_metered());
         assert_eq!(
             laptop(&[CABLE, MODEM_V6], &["wwan0"], &[]).excluded_route(),

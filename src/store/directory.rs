@@ -190,6 +190,24 @@ impl StateDirectory {
         Ok(())
     }
 
+    /// Checks that the disk would accept a somewhat larger version of `file`. Changes no file.
+    ///
+    /// # Errors
+    /// The [`StoreError`] that the write would have.
+    pub fn probe(&self, file: StateFile) -> Result<(), StoreError> {
+        /// More than one command adds, in bytes.
+        const GROWTH: u64 = 16 << 10;
+        if matches!(self.place, Place::Memory(_)) {
+            return Ok(());
+        }
+
+        let path = self.path_of(file);
+        let length = path.metadata().map_or(0, |it| it.len()) + GROWTH;
+        let probed = durable::Replacement::begin(&path, durable::PRIVATE)
+            .and_then(|dropped| io::copy(&mut io::repeat(0).take(length), &mut dropped.file()));
+        probed.map(drop).map_err(|it| StoreError::new(&path, it))
+    }
+
     /// Removes `file` if it exists.
     ///
     /// # Errors

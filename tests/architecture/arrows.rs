@@ -317,7 +317,7 @@ pub(crate) const CRATES: &[Crate] = &[
     above(
         "hopmesh-work-compose",
         "addons/work/compose",
-        &["hopmesh-work-model"],
+        &["hopmesh-wire", "hopmesh-work-model"],
     ),
     above(
         "hopmesh-work-model",

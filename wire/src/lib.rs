@@ -53,6 +53,7 @@ pub mod service;
 mod shard;
 mod socket_id;
 mod split_mix;
+pub mod text;
 pub mod transport;
 pub mod user;
 pub mod view;

@@ -13,6 +13,11 @@ const TEXT_LENGTH_MAX: usize = 2048;
 /// Maximum number of words that a line may be broken into.
 const WORDS_MAX: usize = 256;
 
+/// Maximum number of letters and digits in which a typing error is sought: a key with its heading.
+const TYPED_LENGTH_MAX: usize = 400;
+/// The characters of base32 (RFC 4648 section 6).
+const ALPHABET: &str = "abcdefghijklmnopqrstuvwxyz234567";
+
 /// The format of a line.
 pub(crate) struct Format {
     /// The part of the prefix that all versions share.
@@ -87,6 +92,38 @@ impl Format {
             .take(WORDS_MAX)
             .find_map(content)
             .ok_or(LineError::Damaged)
+    }
+
+    /// The line and the column of a mistake in a damaged line, counted from 1: the first character
+    /// that base32 lacks, or else the only one that is wrong, missing or surplus.
+    pub(crate) fn find_typo(&self, text: &str) -> Option<(usize, usize)> {
+        let mut letters = Zeroizing::new(String::with_capacity(TYPED_LENGTH_MAX));
+        let mut places = vec![];
+        let lines = text.lines().zip(1..);
+        let characters = lines.flat_map(|(text, line)| {
+            text.chars()
+                .zip(1..)
+                .map(move |(it, column)| (it, (line, column)))
+        });
+        let characters = characters.filter(|(it, _)| it.is_ascii_alphanumeric());
+        for (character, place) in characters.take(TYPED_LENGTH_MAX) {
+            letters.push(character.to_ascii_lowercase());
+            places.push(place);
+        }
+
+        let begin = letters.find(self.family)? + self.family.len() + 1;
+        let body = letters.get(begin..)?;
+        let is_valid = |parts: [&str; 3]| content(&Zeroizing::new(parts.concat())).is_some();
+        let is_repaired_at = |at: &usize| {
+            let (before, after) = body.split_at(*at);
+            let mut choices = (0..ALPHABET.len()).map(|it| &ALPHABET[it..=it]);
+            is_valid([before, "", &after[1..]])
+                || choices
+                    .any(|it| is_valid([before, it, &after[1..]]) || is_valid([before, it, after]))
+        };
+        let foreign = body.find(|it| !ALPHABET.contains(it));
+        let at = foreign.or_else(|| (0..body.len()).find(is_repaired_at))?;
+        Some(places[begin + at])
     }
 
     /// Like [`Format::read`], for a line that a line of the format `next` follows without a space.

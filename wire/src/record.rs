@@ -29,9 +29,9 @@ pub use invite::{InviteFact, InviteNote, InviteStatus, MadeInvite};
 pub use kind::{
     Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind,
     OWNER_APP_LEASES_MAX, OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX,
-    OWNER_EPOCHS_MAX, OWNER_INVITES_MAX, OWNER_LOG_ENTRIES_MAX, OWNER_POLICIES_MAX,
-    OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, OWNER_VERDICTS_MAX, Propagation,
-    Rules, Validity,
+    OWNER_EPOCHS_MAX, OWNER_INVITE_NOTES_MAX, OWNER_INVITES_MAX, OWNER_LOG_ENTRIES_MAX,
+    OWNER_POLICIES_MAX, OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX,
+    OWNER_VERDICTS_MAX, Propagation, Rules, Validity,
 };
 pub use labels::{
     LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels,
@@ -51,7 +51,7 @@ pub use machine::{
 };
 pub use payload::revocation_of_admin_message;
 pub use removal::RemovedGuest;
-pub use route::{AdvertisedRoute, FaultCause, ForwardingFault, ROUTE_OFFERS_MAX};
+pub use route::{AdvertisedRoute, FaultCause, ForwardingFault, ROUTE_OFFERS_MAX, SUBNETS_MAX};
 
 use crate::credential::{Signatures, verify_signature};
 use crate::shard::{POSITION_BITS, ShardKey};

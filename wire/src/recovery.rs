@@ -65,6 +65,17 @@ pub enum RecoveryError {
          paper"
     )]
     Damaged,
+    /// The first wrong character is at this place, counted from 1.
+    #[error(
+        "this recovery key has a typing error in line {line} at column {column}: compare it with \
+         the paper; after the prefix, it has no 0, 1, 8 or 9"
+    )]
+    Typo {
+        /// Its line.
+        line: usize,
+        /// Its column.
+        column: usize,
+    },
     /// The recovery key has another format version.
     #[error(
         "this recovery key was created by another version of Hopmesh: install the same or a later \
@@ -89,6 +100,17 @@ pub enum RecoveryError {
     /// The input is neither one whole key nor two shares.
     #[error("expected one complete recovery key or two shares")]
     Count,
+}
+
+impl RecoveryError {
+    /// The same error for a text that has this many other lines before the key.
+    #[must_use]
+    pub fn after_lines(mut self, count: usize) -> Self {
+        if let Self::Typo { line, .. } = &mut self {
+            *line += count;
+        }
+        self
+    }
 }
 
 impl RecoveryKey {
@@ -238,7 +260,10 @@ impl FromStr for RecoveryKey {
     fn from_str(text: &str) -> Result<Self, RecoveryError> {
         let content = FORMAT.read(text).map_err(|error| match error {
             LineError::Other => RecoveryError::NotARecoveryKey,
-            LineError::Damaged => RecoveryError::Damaged,
+            LineError::Damaged => match FORMAT.find_typo(text) {
+                Some((line, column)) => RecoveryError::Typo { line, column },
+                None => RecoveryError::Damaged,
+            },
             LineError::Version => RecoveryError::Version,
         })?;
         let key: Self = cbor::decode(&content).map_err(|_| RecoveryError::Damaged)?;
@@ -311,9 +336,14 @@ mod tests {
                 let mut changed = line.to_string();
                 changed.replace_range(at..=at, c);
                 let read = changed.parse::<RecoveryKey>();
+                // A repair beside a repeated letter is as good as the right one.
+                let is_near = |column: usize| column.abs_diff(at + 1) <= 2;
+                let is_found =
+                    matches!(read, Err(RecoveryError::Typo { line: 1, column }) if is_near(column));
+                let is_dropped = c == "-" && read == Err(RecoveryError::Damaged);
                 assert!(
-                    changed == *line || read == Err(RecoveryError::Damaged),
-                    "{at} {c}"
+                    changed == *line || is_found || is_dropped,
+                    "{at} {c}: {read:?}"
                 );
             }
         }

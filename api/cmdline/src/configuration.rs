@@ -1,7 +1,8 @@
 //! Reads the configuration of the selected network.
 
+use std::fs::File;
 use std::path::PathBuf;
-use std::{env, fs, io};
+use std::{env, io};
 
 use config::Settings;
 
@@ -84,8 +85,9 @@ impl ConfigFile {
     /// If it cannot be read.
     pub fn text(&self) -> Result<String, ConfigError> {
         let path = self.path.clone();
-        match fs::read_to_string(&path) {
-            Ok(text) => Ok(text),
+        let file = File::open(&path);
+        match file.and_then(|file| wire::text::read(file, config::FILE_LENGTH_MAX)) {
+            Ok(text) => Ok(text.to_string()),
             Err(error) if error.kind() == io::ErrorKind::NotFound && !self.is_required => {
                 Ok(String::new())
             }

@@ -10,9 +10,10 @@ use platform::paths::{self, default_network};
 use platform::user_dirs::{UserDirs, is_own};
 use sdk::{Line, Paths, Screen};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::configuration::ConfigFile;
-use crate::{Failure, Global, hint};
+use crate::{Changes, Failure, Global, hint};
 
 /// The context of one command.
 pub struct Context<'w> {
@@ -22,6 +23,8 @@ pub struct Context<'w> {
     pub paths: Paths,
     /// The width and the colours of the output, for [`sdk::Table::render`].
     pub screen: Screen,
+    /// What the command has changed so far.
+    pub changes: Changes,
     /// The networks of this machine, after [`Context::find_networks`].
     networks: Vec<String>,
     /// The user's directories, if they are used instead of the machine's.
@@ -41,6 +44,7 @@ impl<'w> Context<'w> {
             global,
             paths,
             screen,
+            changes: Changes::default(),
             networks: vec![],
             user_dirs: None,
             out,
@@ -236,16 +240,19 @@ impl<'w> Context<'w> {
     /// Adds `--network` to the commands in an error message, unless they select this network
     /// without it.
     pub fn adapt_hints(&self, failure: Failure) -> Failure {
-        match (failure, &self.global.network) {
-            (Failure::Failed(message), Some(network))
-                if network != default_network(&self.networks) =>
-            {
-                Failure::Failed(hint::adapt(
-                    &message,
-                    &format!("hopmesh --network {network}"),
-                ))
-            }
-            (failure, _) => failure,
+        let network = self.global.network.as_ref();
+        let Some(network) = network.filter(|it| *it != default_network(&self.networks)) else {
+            return failure;
+        };
+        let adapt = |message: &str| hint::adapt(message, &format!("hopmesh --network {network}"));
+        match failure {
+            Failure::Failed(message) => Failure::Failed(adapt(&message)),
+            Failure::Coded(code, message) => Failure::Coded(code, adapt(&message)),
+            other @ (Failure::Usage(_)
+            | Failure::AlreadyReported
+            | Failure::Exited(_)
+            | Failure::Output(_)
+            | Failure::Parser(_)) => other,
         }
     }
 
@@ -287,9 +294,26 @@ impl<'w> Context<'w> {
         Ok(self.out.write_all(bytes).and_then(|()| self.out.flush())?)
     }
 
-    /// Prints a JSON object on one line. JSON already escapes control characters.
+    /// Prints a JSON object on one line. JSON already escapes control characters. A command that
+    /// can change something also reports whether it has.
     pub fn print_json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
-        let mut line = serde_json::to_vec(value).map_err(io::Error::from)?;
+        #[derive(Serialize)]
+        struct Report<T> {
+            #[serde(flatten)]
+            value: T,
+            changed: bool,
+        }
+
+        let lacks_it = || {
+            json!(value)
+                .as_object()
+                .is_some_and(|it| !it.contains_key("changed"))
+        };
+        let line = match self.changes.is_changed() {
+            Some(changed) if lacks_it() => serde_json::to_vec(&Report { value, changed }),
+            Some(_) | None => serde_json::to_vec(value),
+        };
+        let mut line = line.map_err(io::Error::from)?;
         line.push(b'\n');
         self.write_raw(&line)
     }

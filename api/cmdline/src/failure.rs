@@ -1,19 +1,32 @@
 //! The ways in which a command can end without success, with their exit status.
 
+use std::error::Error as _;
 use std::io::{self, Write};
 
 use clap::error::ErrorKind;
 use platform::service::journal;
 use sdk::clean;
+use tonic::Code;
 
 /// Exit status of a command that failed.
 const FAILED: u8 = 1;
 /// Exit status for an invalid command line. The command was not run.
 const USAGE: u8 = 2;
 
+/// The code of a failure that has no other.
+const FAILED_CODE: &str = "failed";
+/// The code of an invalid command line or request.
+const USAGE_CODE: &str = "invalid-argument";
+/// The code of a change that rests on something which has changed meanwhile.
+pub const OUTDATED: &str = "outdated";
+/// The code of a command that finds no daemon.
+pub const NOT_RUNNING: &str = "not-running";
+/// The code of a command that this user may not run.
+pub const PERMISSION_DENIED: &str = "permission-denied";
+
 /// The error for a method that the daemon lacks, as after an upgrade. The daemon's own message may
 /// be empty.
-pub const OUTDATED_DAEMON: &str = "the daemon is older than this command: restart it";
+const OUTDATED_DAEMON: &str = "the daemon is older than this command: restart it";
 
 /// Why a command ended.
 #[derive(Debug)]
@@ -22,6 +35,8 @@ pub enum Failure {
     Usage(String),
     /// The command failed, for this reason.
     Failed(String),
+    /// The command failed, for a reason that scripts tell from others by this code.
+    Coded(&'static str, String),
     /// The command failed, and its output already shows that.
     AlreadyReported,
     /// Another program has printed its error, and ended with this exit status.
@@ -35,28 +50,43 @@ pub enum Failure {
 impl Failure {
     /// Prints the message and returns the exit status.
     pub fn report(self, json: bool, out: &mut dyn Write, err: &mut dyn Write) -> u8 {
-        let (message, status) = match self {
+        let (message, code, status) = match self {
             Self::AlreadyReported => return FAILED,
             Self::Exited(status) => return status,
-            Self::Failed(message) => (message, FAILED),
-            Self::Usage(message) => (message, USAGE),
+            Self::Failed(message) => (message, FAILED_CODE, FAILED),
+            Self::Coded(code, message) => (message, code, FAILED),
+            Self::Usage(message) => (message, USAGE_CODE, USAGE),
             // In `status | head -1`, the reader closes the pipe because it has all it needs.
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => return 0,
-            Self::Output(error) => (format!("cannot write the output: {error}"), FAILED),
+            Self::Output(error) => (
+                format!("cannot write the output: {error}"),
+                FAILED_CODE,
+                FAILED,
+            ),
             Self::Parser(error) => return report_parser(&error, json, out, err),
         };
-        print_error(&message, "", json, out, err);
+        print_error(&message, "", json.then_some(code), out, err);
         status
     }
 }
 
-/// Prints `hopmesh: MESSAGE` to standard error, and an object to standard output if JSON was
-/// requested. Write errors are ignored, because there is no other place to report them.
-fn print_error(message: &str, more: &str, json: bool, out: &mut dyn Write, err: &mut dyn Write) {
+/// Prints `hopmesh: MESSAGE` to standard error, and with a code also a JSON object to standard
+/// output. Write errors are ignored, because there is no other place to report them.
+fn print_error(
+    message: &str,
+    more: &str,
+    code: Option<&str>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) {
     let message = clean(message);
     let _lost = write!(err, "{}hopmesh: {message}\n{more}", journal::error_prefix());
-    if json {
-        let _lost = writeln!(out, "{}", serde_json::json!({ "error": message }));
+    if let Some(code) = code {
+        let _lost = writeln!(
+            out,
+            "{}",
+            serde_json::json!({ "error": message, "code": code })
+        );
     }
 }
 
@@ -78,7 +108,7 @@ fn report_parser(error: &clap::Error, json: bool, out: &mut dyn Write, err: &mut
     let (message, more) = rendered.split_once("\n\n").unwrap_or((&rendered, ""));
     let message = message.strip_prefix("error: ").unwrap_or(message);
     let message = message.lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    print_error(&message, more, json, out, err);
+    print_error(&message, more, json.then_some(USAGE_CODE), out, err);
     USAGE
 }
 
@@ -103,15 +133,42 @@ impl From<anyhow::Error> for Failure {
 /// An error from the daemon. Only requests that are invalid in any state count as invalid usage.
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
-        if status.code() == tonic::Code::Unimplemented {
-            return Self::Failed(OUTDATED_DAEMON.to_owned());
+        let message = describe(&status);
+        match status.code() {
+            Code::InvalidArgument => Self::Usage(message),
+            code => Self::Coded(code_name(code), message),
         }
-        let failure = if status.code() == tonic::Code::InvalidArgument {
-            Self::Usage
-        } else {
-            Self::Failed
-        };
-        failure(status.message().to_owned())
+    }
+}
+
+/// The message for an error of a call.
+#[must_use]
+pub fn describe(status: &tonic::Status) -> String {
+    if status.code() == Code::Unimplemented {
+        OUTDATED_DAEMON
+    } else if status.source().is_some() {
+        "the connection to the daemon has broken, so the result is unknown: run the command again"
+    } else {
+        status.message()
+    }
+    .to_owned()
+}
+
+/// The code that `--json` and the console get for an error of a call.
+#[must_use]
+pub fn code_name(code: Code) -> &'static str {
+    match code {
+        Code::InvalidArgument | Code::OutOfRange => USAGE_CODE,
+        Code::NotFound => "not-found",
+        Code::AlreadyExists => "already-exists",
+        Code::PermissionDenied | Code::Unauthenticated => PERMISSION_DENIED,
+        Code::FailedPrecondition => "failed-precondition",
+        Code::Aborted => OUTDATED,
+        Code::ResourceExhausted => "resource-exhausted",
+        Code::DeadlineExceeded => "deadline-exceeded",
+        Code::Unavailable | Code::Unknown | Code::Cancelled => "unavailable",
+        Code::Unimplemented => "unimplemented",
+        Code::Ok | Code::Internal | Code::DataLoss => FAILED_CODE,
     }
 }
 
@@ -139,7 +196,7 @@ mod tests {
             report(failed(), true),
             (
                 1,
-                "{\"error\":\"the[2J disk is full\"}\n".to_owned(),
+                "{\"code\":\"failed\",\"error\":\"the[2J disk is full\"}\n".to_owned(),
                 message
             )
         );
@@ -169,10 +226,10 @@ mod tests {
     #[test]
     fn only_invalid_arguments_are_usage_errors() {
         for (code, exit) in [
-            (tonic::Code::InvalidArgument, 2),
-            (tonic::Code::NotFound, 1),
-            (tonic::Code::FailedPrecondition, 1),
-            (tonic::Code::PermissionDenied, 1),
+            (Code::InvalidArgument, 2),
+            (Code::NotFound, 1),
+            (Code::FailedPrecondition, 1),
+            (Code::PermissionDenied, 1),
         ] {
             let (exited, _, printed) = report(
                 tonic::Status::new(code, "no node is called b").into(),

@@ -15,9 +15,9 @@ use zeroize::Zeroizing;
 use crate::Failure;
 use crate::arguments::{JoinArguments, LoginArguments};
 
-/// Maximum size of the input, in bytes. Invites and recovery keys are shorter, even with spaces.
+/// Maximum size of a line on standard input, in bytes. Invites and recovery keys are shorter, even with spaces.
 const INPUT_LENGTH_MAX: u64 = 4096;
-/// Maximum size of a file with a token, keys or certificates, in bytes.
+/// Maximum size of a file with an invite, a token, keys or certificates, in bytes.
 const FILE_LENGTH_MAX: usize = 32 << 10;
 /// Lines that are pasted together arrive within this time.
 const PASTE_PAUSE: Duration = Duration::from_millis(100);
@@ -161,26 +161,38 @@ impl LoginArguments {
 /// # Errors
 /// If it cannot be read, is empty, or has more than 32 KiB.
 pub fn read_file(path: &Path) -> Result<Zeroizing<String>, Failure> {
-    let (name, source): (_, io::Result<Box<dyn Read>>) = if path == Path::new("-") {
-        ("standard input".to_owned(), Ok(Box::new(io::stdin())))
-    } else {
-        let file = File::open(path).map(|file| Box::new(file) as _);
-        (path.display().to_string(), file)
-    };
-
-    let mut text = Zeroizing::new(String::new());
-    let read = source.and_then(|it| {
-        it.take(FILE_LENGTH_MAX as u64 + 1)
-            .read_to_string(&mut text)
-    });
-    match read {
-        Err(error) => Err(Failure::Failed(format!("cannot read {name}: {error}"))),
-        Ok(length) if length > FILE_LENGTH_MAX => {
-            Err(Failure::Failed(format!("{name} is larger than 32 KiB")))
-        }
-        Ok(_) if text.trim().is_empty() => Err(Failure::Failed(format!("{name} is empty"))),
-        Ok(_) => Ok(Zeroizing::new(text.trim().to_owned())),
+    let text = read_text(path, FILE_LENGTH_MAX)?;
+    if text.trim().is_empty() {
+        return Err(Failure::Failed(format!("{} is empty", name_of(path))));
     }
+    Ok(Zeroizing::new(text.trim().to_owned()))
+}
+
+/// Reads a text file, or standard input for `-`.
+///
+/// # Errors
+/// If it cannot be read, is not UTF-8, or has more than `length_max` bytes.
+pub fn read_text(path: &Path, length_max: usize) -> Result<Zeroizing<String>, Failure> {
+    let text = open(path).and_then(|source| wire::text::read(source, length_max));
+    text.map_err(|error| Failure::Failed(format!("cannot read {}: {error}", name_of(path))))
+}
+
+/// Opens a file, or standard input for `-`.
+///
+/// # Errors
+/// The system's.
+pub fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+    if path == Path::new("-") {
+        return Ok(Box::new(io::stdin()));
+    }
+    Ok(Box::new(File::open(path)?))
+}
+
+fn name_of(path: &Path) -> String {
+    if path == Path::new("-") {
+        return "standard input".to_owned();
+    }
+    path.display().to_string()
 }
 
 /// If the environment has an invite that this command does not need, starts this program again
@@ -201,9 +213,7 @@ fn hide(invite: Option<&str>) -> Result<(), Failure> {
 }
 
 fn read_all(source: impl Read) -> io::Result<Zeroizing<String>> {
-    let mut text = Zeroizing::new(String::new());
-    source.take(INPUT_LENGTH_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    wire::text::read(source, FILE_LENGTH_MAX)
 }
 
 fn unreadable(source: &str, error: &io::Error) -> Failure {

@@ -6,6 +6,7 @@
 //! invalid usage.
 
 pub mod arguments;
+mod changes;
 pub mod configuration;
 pub mod context;
 pub mod failure;
@@ -14,5 +15,6 @@ pub mod input;
 pub mod ready;
 
 pub use arguments::Global;
+pub use changes::{Changes, UNSAVED_WARNING};
 pub use context::Context;
 pub use failure::Failure;

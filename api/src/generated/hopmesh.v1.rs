@@ -61,7 +61,7 @@ pub struct Exit {
     /// Whether this machine uses the exit.
     #[prost(bool, tag = "6")]
     pub is_selected: bool,
-    /// Why the exit cannot forward, as a sentence with the solution; empty if it reports no fault.
+    /// Why the exit cannot forward for this machine, as a sentence with the solution; empty if no fault is known.
     #[prost(string, tag = "7")]
     #[serde(serialize_with = "crate::json::text")]
     pub problem: ::prost::alloc::string::String,
@@ -77,6 +77,9 @@ pub struct Exit {
     /// For the selected exit: the prefixes and domains that bypass it.
     #[prost(string, repeated, tag = "11")]
     pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For the selected exit: whether a packet from the internet has arrived through it in the last two minutes.
+    #[prost(bool, tag = "12")]
+    pub is_in_use: bool,
 }
 /// The admission of public members to an open network.
 #[derive(serde::Serialize)]
@@ -3525,6 +3528,9 @@ pub struct AddDnsRecordRequest {
     #[prost(string, tag = "3")]
     #[serde(serialize_with = "crate::json::text")]
     pub value: ::prost::alloc::string::String,
+    /// Whether the record replaces those that the name has. Without it, a second CNAME is refused.
+    #[prost(bool, tag = "4")]
+    pub replace: bool,
 }
 /// Request to remove records.
 #[derive(serde::Serialize)]
@@ -3556,6 +3562,9 @@ pub struct ForwardDnsRequest {
     /// At most 3 names of machines, mesh addresses, or addresses in approved subnets; none to stop forwarding.
     #[prost(string, repeated, tag = "2")]
     pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The entry's value that the caller has seen, or an empty text for no entry. The call is ABORTED if it has another one.
+    #[prost(string, optional, tag = "3")]
+    pub seen: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Entries, and the machines that ignore them.
 #[derive(serde::Serialize)]
@@ -4158,7 +4167,7 @@ pub struct SelectExitReply {
     /// Whether local networks remain reachable.
     #[prost(bool, tag = "3")]
     pub allow_lan: bool,
-    /// Why the exit cannot forward, as a sentence with the solution; empty if it reports no fault.
+    /// Why no traffic can get through the exit, as a sentence with the solution; empty if no fault is known.
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub problem: ::prost::alloc::string::String,
@@ -4200,6 +4209,12 @@ pub struct ListExitsReply {
     /// Whether only approved exits may be used.
     #[prost(bool, tag = "4")]
     pub requires_approval: bool,
+    /// Whether this node is an exit that nobody can use until an admin approves it.
+    #[prost(bool, tag = "5")]
+    pub needs_approval: bool,
+    /// Whether this node chooses the exit with the shortest round trip.
+    #[prost(bool, tag = "6")]
+    pub is_automatic: bool,
 }
 /// Request to require approval for exits, or not.
 #[derive(serde::Serialize)]
@@ -6326,6 +6341,40 @@ pub mod log_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Request for the changes that this node can make.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActionsRequest {
+    /// Name, mesh address or ID prefix of the machine to change; absent: the changes that concern no existing machine.
+    #[prost(string, optional, tag = "1")]
+    pub machine: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The changes that this node can make, and why it cannot make the others.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ActionsReply {
+    /// By name. For a machine: "ping", "rename", "assign", "tag", "assign-user", "promote", "demote" and "revoke".
+    /// Without one: "invite", "add-guest" and "offer", which covers routes and exits.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub actions: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        Action,
+    >,
+}
+/// One kind of change.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Action {
+    /// Whether the roles of both machines allow it.
+    #[prost(bool, tag = "1")]
+    pub is_permitted: bool,
+    /// Why it would fail now; empty if no reason is known.
+    #[prost(string, tag = "2")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub obstacle: ::prost::alloc::string::String,
+}
 /// Request for machines.
 #[derive(serde::Serialize)]
 #[derive(serde::Deserialize)]
@@ -6632,6 +6681,28 @@ pub mod machines_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Machines", "Demote"));
             self.inner.unary(req, path, codec).await
         }
+        /// Tells which changes this node can make now, so that a user interface offers no other.
+        pub async fn actions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ActionsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ActionsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Machines/Actions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Machines", "Actions"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6666,6 +6737,11 @@ pub mod machines_server {
             &self,
             request: tonic::Request<super::DemoteRequest>,
         ) -> std::result::Result<tonic::Response<super::RoleReply>, tonic::Status>;
+        /// Tells which changes this node can make now, so that a user interface offers no other.
+        async fn actions(
+            &self,
+            request: tonic::Request<super::ActionsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ActionsReply>, tonic::Status>;
     }
     /// Lists the machines of the network, and changes their roles.
     #[derive(Debug)]
@@ -6860,6 +6936,49 @@ pub mod machines_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DemoteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Machines/Actions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ActionsSvc<T: Machines>(pub Arc<T>);
+                    impl<T: Machines> tonic::server::UnaryService<super::ActionsRequest>
+                    for ActionsSvc<T> {
+                        type Response = super::ActionsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ActionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Machines>::actions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ActionsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -7336,6 +7455,9 @@ pub struct RevokeReply {
     /// The names of its own guests, which lose their access with it.
     #[prost(string, repeated, tag = "10")]
     pub guests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether it had been removed before the call, so that nothing was left to do.
+    #[prost(bool, tag = "11")]
+    pub was_removed: bool,
 }
 /// Request to revoke several machines.
 #[derive(serde::Serialize)]
@@ -7396,6 +7518,24 @@ pub struct ApproveReply {
     /// The same warnings as data.
     #[prost(message, repeated, tag = "4")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+}
+/// Request to approve several machines.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ApproveMachinesRequest {
+    /// Each like ApproveRequest.node.
+    #[prost(string, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The approved machines.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApproveMachinesReply {
+    /// One entry for each, in the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<ApproveReply>,
 }
 /// Request to let a void entry count.
 #[derive(serde::Serialize)]
@@ -7983,6 +8123,31 @@ pub mod membership_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Membership", "Approve"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like Approve, for several machines: either all are approved, or none.
+        pub async fn approve_machines(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApproveMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveMachinesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/hopmesh.v1.Membership/ApproveMachines",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("hopmesh.v1.Membership", "ApproveMachines"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Lets a void entry of a former admin count, with its earlier ones. Requires the root key.
         pub async fn approve_entry(
             &mut self,
@@ -8268,6 +8433,14 @@ pub mod membership_server {
             &self,
             request: tonic::Request<super::ApproveRequest>,
         ) -> std::result::Result<tonic::Response<super::ApproveReply>, tonic::Status>;
+        /// Like Approve, for several machines: either all are approved, or none.
+        async fn approve_machines(
+            &self,
+            request: tonic::Request<super::ApproveMachinesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApproveMachinesReply>,
+            tonic::Status,
+        >;
         /// Lets a void entry of a former admin count, with its earlier ones. Requires the root key.
         async fn approve_entry(
             &self,
@@ -8895,6 +9068,51 @@ pub mod membership_server {
                     };
                     Box::pin(fut)
                 }
+                "/hopmesh.v1.Membership/ApproveMachines" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApproveMachinesSvc<T: Membership>(pub Arc<T>);
+                    impl<
+                        T: Membership,
+                    > tonic::server::UnaryService<super::ApproveMachinesRequest>
+                    for ApproveMachinesSvc<T> {
+                        type Response = super::ApproveMachinesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApproveMachinesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Membership>::approve_machines(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApproveMachinesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/hopmesh.v1.Membership/ApproveEntry" => {
                     #[allow(non_camel_case_types)]
                     struct ApproveEntrySvc<T: Membership>(pub Arc<T>);
@@ -9307,6 +9525,9 @@ pub struct GetPolicyRequest {
     #[prost(string, tag = "1")]
     #[serde(serialize_with = "crate::json::text")]
     pub version: ::prost::alloc::string::String,
+    /// Whether to return the documents from which that version has started instead.
+    #[prost(bool, tag = "2")]
+    pub before: bool,
 }
 /// The documents of the policy.
 #[derive(serde::Serialize)]
@@ -9322,6 +9543,10 @@ pub struct GetPolicyReply {
     /// Whether an admin has ever set a policy.
     #[prost(bool, tag = "2")]
     pub is_set: bool,
+    /// Identifies these documents, with the tags of guests: see PolicyChange.digest.
+    #[prost(string, tag = "3")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub digest: ::prost::alloc::string::String,
 }
 /// A new text for one document.
 #[derive(serde::Serialize)]
@@ -9335,10 +9560,13 @@ pub struct PolicyChange {
     #[prost(string, tag = "2")]
     #[serde(serialize_with = "crate::json::text")]
     pub text: ::prost::alloc::string::String,
-    /// The text from Get that was edited. Changes that other admins have made since then are kept. If absent, `text` replaces
-    /// the document.
+    /// The text from Get that was edited. Changes that other admins have made since then are kept, and the call fails if one
+    /// concerns the same rule. If absent, `text` replaces the document.
     #[prost(string, optional, tag = "3")]
     pub base: ::core::option::Option<::prost::alloc::string::String>,
+    /// The digest from Get or Test. The call is ABORTED if the policy has changed since then.
+    #[prost(string, optional, tag = "4")]
+    pub digest: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The effect of a change.
 #[derive(serde::Serialize)]
@@ -9354,7 +9582,7 @@ pub struct PolicyEffect {
     /// Number of expectations in the document.
     #[prost(uint32, tag = "3")]
     pub expectations: u32,
-    /// One sentence for each expectation that fails.
+    /// One sentence for each reason not to sign, such as an expectation that fails.
     #[prost(string, repeated, tag = "4")]
     pub failures: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence for each probable mistake, such as a tag that no machine has, and for machines that would not
@@ -9380,6 +9608,13 @@ pub struct PolicyEffect {
     /// Number of further such entries that are not listed.
     #[prost(uint32, tag = "11")]
     pub kept_omitted: u32,
+    /// The digest of the policy that this effect starts from.
+    #[prost(string, tag = "12")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub digest: ::prost::alloc::string::String,
+    /// Whether expectations that hold do so for future machines too. Rego can treat those differently.
+    #[prost(bool, tag = "13")]
+    pub is_proven: bool,
 }
 /// Each of the sources gains or loses the same access to each of the destinations.
 #[derive(serde::Serialize)]
@@ -9388,13 +9623,15 @@ pub struct AccessChange {
     /// Whether the access is gained; otherwise it is lost.
     #[prost(bool, tag = "1")]
     pub is_gained: bool,
-    /// Names of nodes, guests (phone@nas) and subnets. That of a user's device ends with the user: "laptop (ana)".
+    /// Names of nodes, guests (phone@nas) and subnets. That of a user's device ends with the user: "laptop (ana)". A name
+    /// in a new rule that matches nothing yet appears as "tag:ci (future machine)".
     #[prost(string, repeated, tag = "2")]
     pub sources: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The same, exits (exit:gateway), and resources (publish:garden/#).
     #[prost(string, repeated, tag = "3")]
     pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The traffic, for people: "tcp/22,443", "ping", "everything", "everything except tcp/22". Empty for resources.
+    /// The traffic, for people: "tcp/22,443", "ping", "everything", "everything except tcp/22", "service:wiki" for one
+    /// of several HTTPS services. Empty for resources.
     #[prost(string, tag = "4")]
     #[serde(serialize_with = "crate::json::text")]
     pub ports: ::prost::alloc::string::String,
@@ -9625,6 +9862,9 @@ pub struct ChangeTagsRequest {
     /// The tags to remove.
     #[prost(string, repeated, tag = "3")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Further machines that get the same change. Either all change, or none.
+    #[prost(string, repeated, tag = "4")]
+    pub further_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The machine and its tags.
 #[derive(serde::Serialize)]
@@ -9695,6 +9935,8 @@ pub enum PolicyState {
     Closed = 3,
     /// It runs an older Hopmesh, which receives no policy from upgraded admins.
     OldNode = 4,
+    /// It has the latest versions, but denies what a void version has removed.
+    Held = 5,
 }
 impl PolicyState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -9708,6 +9950,7 @@ impl PolicyState {
             Self::Different => "POLICY_STATE_DIFFERENT",
             Self::Closed => "POLICY_STATE_CLOSED",
             Self::OldNode => "POLICY_STATE_OLD_NODE",
+            Self::Held => "POLICY_STATE_HELD",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -9718,6 +9961,7 @@ impl PolicyState {
             "POLICY_STATE_DIFFERENT" => Some(Self::Different),
             "POLICY_STATE_CLOSED" => Some(Self::Closed),
             "POLICY_STATE_OLD_NODE" => Some(Self::OldNode),
+            "POLICY_STATE_HELD" => Some(Self::Held),
             _ => None,
         }
     }
@@ -9856,6 +10100,7 @@ pub mod policy_client {
             self.inner.unary(req, path, codec).await
         }
         /// Like Test, then signs and publishes the change. FAILED_PRECONDITION: an expectation fails, or this node is not an admin.
+        /// ABORTED: the policy no longer has the request's digest, so test the change again.
         pub async fn set(
             &mut self,
             request: impl tonic::IntoRequest<super::PolicyChange>,
@@ -10069,6 +10314,7 @@ pub mod policy_server {
             request: tonic::Request<super::PolicyChange>,
         ) -> std::result::Result<tonic::Response<super::PolicyEffect>, tonic::Status>;
         /// Like Test, then signs and publishes the change. FAILED_PRECONDITION: an expectation fails, or this node is not an admin.
+        /// ABORTED: the policy no longer has the request's digest, so test the change again.
         async fn set(
             &self,
             request: tonic::Request<super::PolicyChange>,
@@ -11530,6 +11776,9 @@ pub struct AdvertiseRouteRequest {
     /// Whether packets keep the source addresses of members. The subnet then needs a route to the mesh.
     #[prost(bool, tag = "3")]
     pub no_snat: bool,
+    /// Whether the call fails with ALREADY_EXISTS instead of replacing a route with this prefix.
+    #[prost(bool, tag = "4")]
+    pub must_be_new: bool,
 }
 /// The advertised route.
 #[derive(serde::Serialize)]
@@ -11697,6 +11946,9 @@ pub struct Route {
     /// Nodes that advertise the route or are approved for it.
     #[prost(message, repeated, tag = "5")]
     pub routers: ::prost::alloc::vec::Vec<SubnetRouter>,
+    /// Whether the route is active, but the access policy allows this machine nothing in the subnet.
+    #[prost(bool, tag = "6")]
+    pub is_denied: bool,
 }
 /// A node that advertises a route or is approved for it.
 #[derive(serde::Serialize)]
@@ -11944,7 +12196,7 @@ pub mod routes_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Routes", "Approve"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes the approval of a route, or declines one that waits for it. Requires an admin.
+        /// Revokes the approval of a route, and declines it if it is advertised. Requires an admin.
         pub async fn reject(
             &mut self,
             request: impl tonic::IntoRequest<super::RejectRouteRequest>,
@@ -12050,7 +12302,7 @@ pub mod routes_server {
             tonic::Response<super::ApproveRouteReply>,
             tonic::Status,
         >;
-        /// Revokes the approval of a route, or declines one that waits for it. Requires an admin.
+        /// Revokes the approval of a route, and declines it if it is advertised. Requires an admin.
         async fn reject(
             &self,
             request: tonic::Request<super::RejectRouteRequest>,
@@ -12527,6 +12779,9 @@ pub struct PublishRequest {
     /// Whether requests through HTTPS name their caller, even if this node has not closed the server's port.
     #[prost(bool, tag = "16")]
     pub identity_headers: bool,
+    /// Whether the call fails with ALREADY_EXISTS instead of replacing an instance.
+    #[prost(bool, tag = "17")]
+    pub must_be_new: bool,
 }
 /// The published instance.
 #[derive(serde::Serialize)]
@@ -12678,7 +12933,7 @@ pub struct Instance {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Whether the instance is healthy, according to its publisher.
+    /// Whether the name leads to the instance: it passes its health check, or has none. See `health`.
     #[prost(bool, tag = "8")]
     pub is_healthy: bool,
     /// Round-trip time to the node in milliseconds; absent until measured.
@@ -12691,6 +12946,15 @@ pub struct Instance {
     /// Target to which this node proxies connections, as HOST:PORT; absent for instances of other nodes.
     #[prost(string, optional, tag = "11")]
     pub to: ::core::option::Option<::prost::alloc::string::String>,
+    /// What is known about its health.
+    #[prost(enumeration = "Health", tag = "12")]
+    #[serde(serialize_with = "crate::json::name::<Health, _>")]
+    #[serde(deserialize_with = "crate::json::number::<Health, _>")]
+    pub health: i32,
+    /// In List, why an instance of this node is unhealthy; otherwise empty.
+    #[prost(string, tag = "13")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub problem: ::prost::alloc::string::String,
 }
 /// Request for the healthy instances of a service.
 #[derive(serde::Serialize)]
@@ -12832,6 +13096,47 @@ impl OwnershipBasis {
             "OWNERSHIP_BASIS_DELEGATED" => Some(Self::Delegated),
             "OWNERSHIP_BASIS_ATTESTED" => Some(Self::Attested),
             "OWNERSHIP_BASIS_CLAIMED" => Some(Self::Claimed),
+            _ => None,
+        }
+    }
+}
+/// What is known about the health of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Health {
+    /// Unknown.
+    Unspecified = 0,
+    /// It passes its health check.
+    Healthy = 1,
+    /// It fails its health check, or its proxy does not work.
+    Unhealthy = 2,
+    /// It has no health check, or its node does not report that.
+    NotChecked = 3,
+    /// In List, its node is known to be offline.
+    Offline = 4,
+}
+impl Health {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HEALTH_UNSPECIFIED",
+            Self::Healthy => "HEALTH_HEALTHY",
+            Self::Unhealthy => "HEALTH_UNHEALTHY",
+            Self::NotChecked => "HEALTH_NOT_CHECKED",
+            Self::Offline => "HEALTH_OFFLINE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HEALTH_UNSPECIFIED" => Some(Self::Unspecified),
+            "HEALTH_HEALTHY" => Some(Self::Healthy),
+            "HEALTH_UNHEALTHY" => Some(Self::Unhealthy),
+            "HEALTH_NOT_CHECKED" => Some(Self::NotChecked),
+            "HEALTH_OFFLINE" => Some(Self::Offline),
             _ => None,
         }
     }
@@ -14242,6 +14547,9 @@ pub struct SetProviderRequest {
     /// Whether an absent `client_secret` means the present one, which Get does not return. Another issuer or client never gets it.
     #[prost(bool, tag = "3")]
     pub keeps_client_secret: bool,
+    /// The provider from Get that the caller has edited, or an empty one for none. The call is ABORTED if it has changed.
+    #[prost(message, optional, tag = "4")]
+    pub seen: ::core::option::Option<Provider>,
 }
 /// Request to remove the provider.
 #[derive(serde::Serialize)]
@@ -15571,6 +15879,29 @@ pub struct AddUserRequest {
     /// See User.limit: at most 1000; absent: 10.
     #[prost(uint32, optional, tag = "3")]
     pub limit: ::core::option::Option<u32>,
+    /// If present, a new user also gets an invite for one machine, which is valid for this long.
+    #[prost(uint64, optional, tag = "4")]
+    pub invite_expires_s: ::core::option::Option<u64>,
+}
+/// Request to change a user. It leaves everything that it does not name.
+#[derive(serde::Serialize)]
+#[derive(serde::Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EditUserRequest {
+    /// Name of the user.
+    #[prost(string, tag = "1")]
+    #[serde(serialize_with = "crate::json::text")]
+    pub name: ::prost::alloc::string::String,
+    /// The groups that the user joins.
+    #[prost(string, repeated, tag = "2")]
+    pub add_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The groups that the user leaves.
+    #[prost(string, repeated, tag = "3")]
+    pub remove_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// See User.limit.
+    #[prost(uint32, optional, tag = "4")]
+    pub limit: ::core::option::Option<u32>,
 }
 /// Request about one user.
 #[derive(serde::Serialize)]
@@ -15615,7 +15946,7 @@ pub struct SetUserLimitRequest {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UserReply {
-    /// The user; after a removal, as before it.
+    /// The user; after a removal, as before it. Absent if the user had been removed before.
     #[prost(message, optional, tag = "1")]
     pub user: ::core::option::Option<User>,
     /// False if the user was in the wanted state already.
@@ -15627,6 +15958,9 @@ pub struct UserReply {
     /// The same warnings as data.
     #[prost(message, repeated, tag = "4")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
+    /// The invite that Add has created, if any.
+    #[prost(message, optional, tag = "5")]
+    pub invite: ::core::option::Option<InviteReply>,
 }
 /// Request to change the user of a device.
 #[derive(serde::Serialize)]
@@ -15973,6 +16307,25 @@ pub mod users_client {
             req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "SetLimit"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes the groups and the limit of a user together.
+        pub async fn edit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EditUserRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/hopmesh.v1.Users/Edit");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("hopmesh.v1.Users", "Edit"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Forgets the account and the login of a user, and says which account may take their place.
         pub async fn link(
             &mut self,
@@ -16091,6 +16444,11 @@ pub mod users_server {
         async fn set_limit(
             &self,
             request: tonic::Request<super::SetUserLimitRequest>,
+        ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
+        /// Changes the groups and the limit of a user together.
+        async fn edit(
+            &self,
+            request: tonic::Request<super::EditUserRequest>,
         ) -> std::result::Result<tonic::Response<super::UserReply>, tonic::Status>;
         /// Forgets the account and the login of a user, and says which account may take their place.
         async fn link(
@@ -16479,6 +16837,49 @@ pub mod users_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetLimitSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/hopmesh.v1.Users/Edit" => {
+                    #[allow(non_camel_case_types)]
+                    struct EditSvc<T: Users>(pub Arc<T>);
+                    impl<T: Users> tonic::server::UnaryService<super::EditUserRequest>
+                    for EditSvc<T> {
+                        type Response = super::UserReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EditUserRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Users>::edit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EditSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -17988,6 +18389,7 @@ impl crate::Named for PolicyState {
             Self::Different => "different",
             Self::Closed => "closed",
             Self::OldNode => "old-node",
+            Self::Held => "held",
         }
     }
 }
@@ -18030,6 +18432,17 @@ impl crate::Named for OwnershipBasis {
             Self::Delegated => "delegated",
             Self::Attested => "attested",
             Self::Claimed => "claimed",
+        }
+    }
+}
+impl crate::Named for Health {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Healthy => "healthy",
+            Self::Unhealthy => "unhealthy",
+            Self::NotChecked => "not-checked",
+            Self::Offline => "offline",
         }
     }
 }

@@ -23,7 +23,8 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<(), Failure> {
     })?;
     let mut arguments = arguments_for("authorize", context)?;
     arguments.push("--".to_owned());
-    ssh::enable(context.network(), &authority.public_key, &arguments)?;
+    let is_changed = ssh::enable(context.network(), &authority.public_key, &arguments)?;
+    context.changes.note(is_changed);
 
     let lines = [
         "sshd now also accepts the logins that the access policy grants.".to_owned(),
@@ -35,6 +36,7 @@ pub(super) fn enable(context: &mut Context<'_>) -> Result<(), Failure> {
 
 pub(super) fn disable(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_changed = ssh::disable()?;
+    context.changes.note(is_changed);
     let line = if is_changed {
         "sshd has its earlier configuration again. Open sessions stay."
     } else {

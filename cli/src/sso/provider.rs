@@ -93,6 +93,7 @@ impl Provider {
         let request = api::SetProviderRequest {
             client_secret: read(self.client_secret_file.as_deref())?,
             keeps_client_secret: !self.clear.contains(&Setting::ClientSecretFile),
+            seen: Some(present.clone()),
             provider: Some(self.apply_to(present)?),
         };
 

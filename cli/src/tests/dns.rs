@@ -37,6 +37,7 @@ fn dns_arguments_reach_the_daemon() {
         name: name(),
         kind: "TXT".to_owned(),
         value: "-x y".to_owned(),
+        replace: false,
     };
     assert_sends::<_, api::DnsEntries>(&["dns", "add", "printer", "TXT", "--", "-x y"], add);
     let remove = api::RemoveDnsRecordsRequest {
@@ -48,6 +49,7 @@ fn dns_arguments_reach_the_daemon() {
     let forward = |servers| api::ForwardDnsRequest {
         domain: "everything".to_owned(),
         servers,
+        seen: None,
     };
     assert_sends::<_, api::DnsEntries>(
         &["dns", "forward", "everything", "pi"],

@@ -7,6 +7,7 @@ use super::{FakeDaemon, assert_sends, hopmesh};
 fn exits() -> api::ListExitsReply {
     let exit = |node: &str, state: api::ExitState, ipv6, is_selected| api::Exit {
         is_standby: false,
+        is_in_use: false,
         only: vec![],
         except: vec![],
         node: node.to_owned(),
@@ -20,6 +21,8 @@ fn exits() -> api::ListExitsReply {
     };
     api::ListExitsReply {
         requires_approval: false,
+        needs_approval: false,
+        is_automatic: false,
         exits: vec![
             exit("home-server", api::ExitState::Unreachable, true, true),
             exit("office", api::ExitState::Reachable, false, false),
@@ -48,9 +51,9 @@ fn in_userspace_an_exit_is_said_to_cover_only_the_proxy() {
 fn exit_list_prints_one_line_per_exit() {
     let daemon = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(exits()));
     let golden = "\
-EXIT         STATE            HERE               FAMILIES
-home-server  does not answer  used, LAN allowed  IPv4 IPv6
-office       reachable        -                  IPv4
+EXIT         STATE            HERE                   FAMILIES
+home-server  does not answer  selected, LAN allowed  IPv4 IPv6
+office       reachable        -                      IPv4
 ";
     assert_eq!(daemon.run(&["exit", "list"]).out, golden);
     let listed = daemon.run(&["exit", "list", "--json"]).json();
@@ -62,7 +65,7 @@ office       reachable        -                  IPv4
         listed["exits"][0],
         json!({
             "node": "home-server", "id": "home-server0home-server1", "state": "unreachable", "ipv4": true, "ipv6": true,
-            "is_selected": true, "problem": null, "problem_detail": null, "is_standby": false, "only": [], "except": [],
+            "is_selected": true, "problem": null, "problem_detail": null, "is_standby": false, "is_in_use": false, "only": [], "except": [],
         })
     );
     let none = FakeDaemon::new().on(|_: api::ListExitsRequest| Ok(api::ListExitsReply::default()));

@@ -55,7 +55,7 @@ fn status_and_peers() {
             "proxied_services": vec![json!({ "name": "printer", "version": "2", "protocol": "tcp", "port": 631,
                 "to": "192.168.1.9:80", "connections": 3, "proxied": 40, "refused": 7, "unreachable": 0 }); 4],
             "exit": { "node": "b", "id": "b0b1b2", "state": "reachable", "ipv4": true, "ipv6": false, "is_selected": true,
-                      "is_standby": false, "only": [], "except": [],
+                      "is_standby": false, "is_in_use": true, "only": [], "except": [],
                 "problem": null, "problem_detail": null },
             "nat64_prefix": null,
             "allow_lan": true,
@@ -210,7 +210,7 @@ fn invite_assign_revoke_down_leave() {
         ),
         (
             &["revoke", "b"],
-            json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "host": null, "warnings": [],
+            json!({ "ok": true, "node": "b", "id": "b0", "keeps_key": false, "was_removed": false, "host": null, "warnings": [],
                     "warning_details": [], "open_invites": [], "cancelled_invites": [], "kept_members": [],
                     "guests": [] }),
         ),
@@ -272,7 +272,10 @@ fn ping_fails_for_silent_and_unknown_nodes() {
         (done.code, done.err.as_str()),
         (1, "hopmesh: no node is called b\n")
     );
-    assert_eq!(done.json(), json!({ "error": "no node is called b" }));
+    assert_eq!(
+        done.json(),
+        json!({ "error": "no node is called b", "code": "not-found" })
+    );
 }
 
 /// A daemon that accepts an admin's commands.

@@ -59,8 +59,10 @@ fn arguments_reach_the_daemon() {
     let words = ["revoke", "b", "c", "--keep-invites", "--with-added"];
     assert_sends::<_, api::RevokeMachinesReply>(&words, revoke);
 
-    let node = "b".to_owned();
-    assert_sends::<_, api::ApproveReply>(&["approve", "b"], api::ApproveRequest { node });
+    let approve = api::ApproveMachinesRequest {
+        machines: texts(&["b"]),
+    };
+    assert_sends::<_, api::ApproveMachinesReply>(&["approve", "b"], approve);
     let entry = api::ApproveEntryRequest {
         entry: "k3vq".to_owned(),
     };
@@ -76,6 +78,7 @@ fn arguments_reach_the_daemon() {
         machine: "b".to_owned(),
         add: texts(&["db", "eu"]),
         remove: texts(&["web"]),
+        further_machines: vec![],
     };
     let words = ["tag", "b", "--add", "db", "--add", "eu", "--remove", "web"];
     assert_sends::<_, api::TagReply>(&words, tags);

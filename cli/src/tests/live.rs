@@ -154,7 +154,7 @@ fn watching_survives_a_restart_of_the_daemon() {
     watching.read_until("network    home", 1);
     let directory = first.stop();
     watching.read_until(
-        "\n! the daemon of network home is not running: waiting for it\n",
+        "\n! the daemon of network home is not running: waiting for it (`sudo hopmesh up` starts it)\n",
         1,
     );
     let _second = growing_at(directory);

@@ -82,6 +82,7 @@ fn exit() -> api::Exit {
     let state = api::ExitState::Reachable.into();
     api::Exit {
         is_standby: false,
+        is_in_use: true,
         only: vec![],
         except: vec![],
         node: "b".to_owned(),

@@ -256,7 +256,7 @@ fn watch_prints_existing_records_and_then_each_change() {
             json!({ "change": "present", "record": null }),
             json!({ "change": "changed", "record": door(json!("\0"), "AA==") }),
             json!({ "change": "removed", "record": door(json!("\0"), "AA==") }),
-            json!({ "error": "the daemon is going down" }),
+            json!({ "error": "the daemon is going down", "code": "unavailable" }),
         ]
     );
 }

@@ -26,6 +26,7 @@ fn routes() -> api::ListRoutesReply {
                 state: api::RouteState::Active.into(),
                 via: text("b"),
                 reason: String::new(),
+                is_denied: false,
                 routers: vec![mapped, router("c", true, true), router("d", false, true)],
             },
             api::Route {
@@ -44,6 +45,7 @@ fn advertised(request: api::AdvertiseRouteRequest) -> api::AdvertiseRouteReply {
         prefix,
         behind,
         no_snat,
+        ..
     } = request;
     assert_eq!(prefix, "10.50.1.0/24");
     assert_eq!(behind.as_deref(), Some("192.168.1.0/24"));
@@ -82,7 +84,7 @@ fn route_commands_print_their_results() {
     assert_eq!(
         listed["routes"][0],
         json!({
-            "prefix": "10.50.1.0/24", "state": "active", "via": "b", "reason": null,
+            "prefix": "10.50.1.0/24", "state": "active", "via": "b", "reason": null, "is_denied": false,
             "routers": [
                 { "node": "b", "id": "b0b1", "is_declined": false, "is_approved": true, "is_advertised": true,
                   "behind": "192.168.1.0/24", "no_snat": true, "problem": null, "problem_detail": null, "rank": null },
@@ -159,12 +161,13 @@ fn route_arguments_reach_the_daemon() {
     let offer = api::AdvertiseRouteRequest {
         prefix: prefix(),
         behind: None,
-        no_snat: false,
+        ..<_>::default()
     };
     let known_as = api::AdvertiseRouteRequest {
         prefix: prefix(),
         behind: Some("192.168.0.0/16".to_owned()),
         no_snat: true,
+        must_be_new: false,
     };
     for (words, request) in [
         (&["route", "advertise", "10.9.0.0/16"][..], offer.clone()),

@@ -22,6 +22,8 @@ fn instance(name: &str, number: u8, version: &str, rtt_ms: Option<f64>) -> api::
         rtt_ms,
         ttl_s: 60,
         to: None,
+        health: api::Health::Healthy.into(),
+        problem: String::new(),
     }
 }
 
@@ -38,6 +40,7 @@ pub(crate) fn services() -> api::ListServicesReply {
         };
     let ill = api::Instance {
         is_healthy: false,
+        health: api::Health::Unhealthy.into(),
         ..instance("d", 4, "2", None)
     };
     let instances = vec![
@@ -64,6 +67,7 @@ fn json_of(name: &str, number: u8, version: &str, rtt_ms: Value) -> Value {
         "node": name, "id": format!("id{number}"), "version": version, "protocol": "tcp", "port": 8080,
         "addresses": [format!("10.7.0.{number}"), format!("fd12::{number}")],
         "labels": { "zone": format!("z{number}") }, "is_healthy": true, "rtt_ms": rtt_ms, "ttl_s": 60, "to": null,
+        "health": "healthy", "problem": null,
     })
 }
 
@@ -83,6 +87,7 @@ web   2        2/3      10.7.0.2:8080  b   a
     );
     let mut ill = json_of("d", 4, "2", json!(null));
     ill["is_healthy"] = json!(false);
+    ill["health"] = json!("unhealthy");
     assert_eq!(
         daemon.run(&["services", "--json"]).json(),
         json!({ "shards": 1, "services": [
@@ -248,7 +253,10 @@ fn resolve_explains_an_empty_result() {
         (1, "", golden.as_str())
     );
     let done = daemon.run(&["resolve", "db", "--json"]);
-    assert_eq!(done.json(), json!({ "error": sentence }));
+    assert_eq!(
+        done.json(),
+        json!({ "error": sentence, "code": "failed-precondition" })
+    );
 }
 
 /// A daemon that sends these changes and then stops.
@@ -280,6 +288,7 @@ fn change(kind: ChangeKind, service: &str, instance: Option<api::Instance>) -> a
 fn watch_prints_existing_instances_and_then_each_change() {
     let ill = |instance| api::Instance {
         is_healthy: false,
+        health: api::Health::Unhealthy.into(),
         ..instance
     };
     let web = |kind, instance| change(kind, "web", Some(instance));
@@ -341,7 +350,7 @@ fn watch_prints_one_json_line_per_change() {
                     "instance": json_of("a", 1, "1", json!(0.0)) }),
             json!({ "change": "present", "service": null, "owner": null, "owner_id": null, "instance": null }),
             json!({ "change": "released", "service": "db", "owner": null, "owner_id": null, "instance": null }),
-            json!({ "error": "the daemon is shutting down" }),
+            json!({ "error": "the daemon is shutting down", "code": "unavailable" }),
         ]
     );
 }

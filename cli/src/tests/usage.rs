@@ -345,7 +345,10 @@ fn commands_that_need_a_daemon_fail_clearly_without_one() {
             (1, format!("hopmesh: {sentence}\n").as_str()),
             "{words:?}"
         );
-        assert_eq!(done.json(), serde_json::json!({ "error": sentence }));
+        assert_eq!(
+            done.json(),
+            serde_json::json!({ "error": sentence, "code": "not-running" })
+        );
     }
 }
 

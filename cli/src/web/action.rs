@@ -11,7 +11,7 @@ use api::Client;
 use sdk::qr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::add_ons::{self, List};
 use super::{Selection, settings};
@@ -29,13 +29,16 @@ pub(super) enum Action {
     Invite(api::InviteRequest),
     Invites(api::ListInvitesRequest),
     CancelInvite(api::CancelInviteRequest),
+    Guests(api::ListGuestsRequest),
     AddGuest { name: String, full_tunnel: bool },
     Rename(api::RenameRequest),
     Assign(api::AssignRequest),
-    Tag(api::TagRequest),
+    ChangeTags(api::ChangeTagsRequest),
     Promote(api::PromoteRequest),
     Demote(api::DemoteRequest),
     Revoke(api::RevokeRequest),
+    RevokeMachines(api::RevokeMachinesRequest),
+    Actions(api::ActionsRequest),
     Approve(api::ApproveRequest),
     Dismiss(api::DismissRequest),
     Users(api::ListUsersRequest),
@@ -44,7 +47,7 @@ pub(super) enum Action {
     SuspendUser(api::UserRequest),
     ResumeUser(api::UserRequest),
     RemoveUser(api::RemoveUserRequest),
-    LimitUser(api::SetUserLimitRequest),
+    EditUser(api::EditUserRequest),
     AssignUser(api::AssignUserRequest),
     ChangeGroup(api::ChangeGroupRequest),
     Ping(api::PingRequest),
@@ -60,6 +63,7 @@ pub(super) enum Action {
     RejectRoute(api::RejectRouteRequest),
     OfferExit(api::OfferExitRequest),
     SelectExit(api::SelectExitRequest),
+    ApproveExit(api::ApproveExitRequest),
     Policy(api::GetPolicyRequest),
     PolicyLog(api::PolicyLogRequest),
     PolicyMachines(api::PolicyMachinesRequest),
@@ -81,6 +85,8 @@ pub(super) struct Edit {
     document: String,
     text: String,
     base: String,
+    /// That of the preview which the user has confirmed.
+    digest: Option<String>,
 }
 
 /// Why an action has failed, as the page gets it.
@@ -90,11 +96,17 @@ pub(super) struct ActionError {
     error: String,
     /// The line of the mistake, if it is in a document.
     line: Option<u32>,
+    /// Whether the action has rested on a state that has changed since.
+    is_outdated: bool,
 }
 
 impl From<String> for ActionError {
     fn from(error: String) -> Self {
-        Self { error, line: None }
+        Self {
+            error,
+            line: None,
+            is_outdated: false,
+        }
     }
 }
 
@@ -104,6 +116,7 @@ impl From<Status> for ActionError {
         Self {
             error: client::describe(&status),
             line: line.and_then(|line| line.to_str().ok()?.parse().ok()),
+            is_outdated: status.code() == Code::Aborted,
         }
     }
 }
@@ -128,13 +141,18 @@ impl Action {
             Self::Invite(request) => reply(client.membership().invite(request).await),
             Self::Invites(request) => reply(client.membership().list_invites(request).await),
             Self::CancelInvite(request) => reply(client.membership().cancel_invite(request).await),
+            Self::Guests(request) => reply(client.guests().list(request).await),
             Self::AddGuest { name, full_tunnel } => add_guest(client, name, full_tunnel).await,
             Self::Rename(request) => reply(client.membership().rename(request).await),
             Self::Assign(request) => reply(client.membership().assign(request).await),
-            Self::Tag(request) => reply(client.policy().tag(request).await),
+            Self::ChangeTags(request) => reply(client.policy().change_tags(request).await),
             Self::Promote(request) => reply(client.machines().promote(request).await),
             Self::Demote(request) => reply(client.machines().demote(request).await),
             Self::Revoke(request) => reply(client.membership().revoke(request).await),
+            Self::RevokeMachines(request) => {
+                reply(client.membership().revoke_machines(request).await)
+            }
+            Self::Actions(request) => reply(client.machines().actions(request).await),
             Self::Approve(request) => reply(client.membership().approve(request).await),
             Self::Dismiss(request) => reply(client.membership().dismiss(request).await),
             Self::Users(request) => reply(client.users().list(request).await),
@@ -143,7 +161,7 @@ impl Action {
             Self::SuspendUser(request) => reply(client.users().suspend(request).await),
             Self::ResumeUser(request) => reply(client.users().resume(request).await),
             Self::RemoveUser(request) => reply(client.users().remove(request).await),
-            Self::LimitUser(request) => reply(client.users().set_limit(request).await),
+            Self::EditUser(request) => reply(client.users().edit(request).await),
             Self::AssignUser(request) => reply(client.users().assign(request).await),
             Self::ChangeGroup(request) => reply(client.users().change_group(request).await),
             Self::Ping(request) => reply(client.diagnosis().ping(request).await),
@@ -159,6 +177,7 @@ impl Action {
             Self::RejectRoute(request) => reply(client.routes().reject(request).await),
             Self::OfferExit(request) => reply(client.exits().offer(request).await),
             Self::SelectExit(request) => reply(client.exits().select(request).await),
+            Self::ApproveExit(request) => reply(client.exits().approve(request).await),
             Self::Policy(request) => reply(client.policy().get(request).await),
             Self::PolicyLog(request) => reply(client.policy().log(request).await),
             Self::PolicyMachines(request) => reply(client.policy().machines(request).await),
@@ -167,10 +186,10 @@ impl Action {
             Self::TestPolicy(edit) => reply(client.policy().test(edit.change()).await),
             Self::SetPolicy(edit) => reply(client.policy().set(edit.change()).await),
             Self::Log(request) => reply(client.log().list(request).await),
-            Self::Settings {} => settings::list(selection).await.map_err(Status::aborted),
+            Self::Settings {} => settings::list(selection).await.map_err(Status::unknown),
             Self::Set { key, value } => {
                 let changed = settings::set(&key, &value, selection).await;
-                changed.map_err(Status::aborted)
+                changed.map_err(Status::unknown)
             }
             Self::AddOns {} => Ok(add_ons::overview(selection).await),
             Self::AddOn { list } => list
@@ -187,12 +206,22 @@ impl Edit {
             document: self.document,
             text: self.text,
             base: Some(self.base),
+            digest: self.digest,
         }
     }
 }
 
 fn reply(result: Result<Response<impl Serialize>, Status>) -> Result<Value, Status> {
-    Ok(json!(result?.into_inner()))
+    let response = result?;
+    let mut reply = json!(response.get_ref());
+    if response
+        .metadata()
+        .get(api::CHANGED)
+        .is_some_and(|it| it == api::UNSAVED)
+    {
+        reply["warning"] = cmdline::UNSAVED_WARNING.into();
+    }
+    Ok(reply)
 }
 
 /// Returns the guest and its configuration. The QR code is empty if the user must complete the

@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = files![
     "assets/pages/add-ons.js",
     "assets/pages/add.js",
     "assets/pages/dns.js",
+    "assets/pages/exits.js",
     "assets/pages/log.js",
     "assets/pages/machine-actions.js",
     "assets/pages/machine.js",

@@ -43,6 +43,7 @@ pub(super) struct Search {
     words: Vec<String>,
     role: String,
     tag: String,
+    user: String,
     reach: String,
     /// The title of a column, after `-` if it descends.
     order: String,
@@ -65,6 +66,7 @@ impl Search {
                 }
                 "role" => search.role = value.into_owned(),
                 "tag" => search.tag = value.into_owned(),
+                "user" => search.user = value.into_owned(),
                 "path" => search.reach = value.into_owned(),
                 "order" => search.order = value.into_owned(),
                 "page" => search.page = value.parse().unwrap_or(0),
@@ -86,6 +88,7 @@ impl Search {
         };
         has(&self.role, &machine.roles)
             && has(&self.tag, &machine.tags)
+            && (self.user.is_empty() || self.user == machine.user())
             && (self.reach.is_empty() || self.reach == *reach)
             && (self.words.is_empty() || has_words())
     }
@@ -112,12 +115,13 @@ impl Listing {
     fn new(status: api::StatusReply, machines: Vec<api::Machine>, routers: RoutingRoles) -> Self {
         let peers = status.peers.into_iter().map(|it| (it.id.clone(), it));
         let mut peers: BTreeMap<String, api::Peer> = peers.collect();
+        let is_cut_off = machines.iter().any(|it| it.is_self && it.is_suspended);
         let row = |mut machine: api::Machine| {
             let roles = routers.get(&machine.id).into_iter().flatten();
             machine.roles.extend(roles.map(ToString::to_string));
             let peer = peers.remove(&machine.id).map(Box::new);
             Row {
-                reach: reach(&machine, peer.as_deref()),
+                reach: reach(&machine, peer.as_deref(), is_cut_off),
                 machine,
                 peer,
             }
@@ -242,13 +246,15 @@ impl Row {
     }
 }
 
-fn reach(machine: &api::Machine, peer: Option<&api::Peer>) -> &'static str {
+/// A suspension keeps the sessions, but no packet passes. `is_cut_off` says that it is ours.
+fn reach(machine: &api::Machine, peer: Option<&api::Peer>, is_cut_off: bool) -> &'static str {
     let connected = peer.filter(|it| it.state() == PeerState::Connected);
     match connected
         .and_then(|it| it.path.as_ref())
         .map(api::Path::kind)
     {
         _ if machine.is_self => "self",
+        _ if machine.is_suspended || is_cut_off => "blocked",
         Some(PathKind::Direct | PathKind::Stream) => "direct",
         Some(PathKind::Via) => "relayed",
         _ if machine.is_online == Some(false) => "offline",

@@ -308,7 +308,8 @@ fn the_page_reports_a_stopped_daemon_and_recovers_when_it_returns() {
     let directory = daemon.stop();
     let answer = site.get("/view/status", &key);
     let error: Value = serde_json::from_str(&answer.body).unwrap();
-    let sentence = "the daemon of network home is not running: waiting for it";
+    let sentence =
+        "the daemon of network home is not running: waiting for it (`sudo hopmesh up` starts it)";
     assert_eq!(
         (answer.status, error["error"].as_str()),
         (503, Some(sentence))

@@ -58,8 +58,8 @@ pub(super) fn only_problems(level: LogLevel) -> LogLevel {
     }
 }
 
-/// Logs details, or returns to the `configured` level.
-pub(crate) fn set_debug(is_on: bool, configured: LogLevel) -> Result<(), Status> {
+/// Logs details, or returns to the `configured` level. Returns whether the level has changed.
+pub(crate) fn set_debug(is_on: bool, configured: LogLevel) -> Result<bool, Status> {
     if env::var(VARIABLE).is_ok_and(|wanted| !wanted.is_empty()) {
         return Err(Status::failed_precondition(format!(
             "{VARIABLE} sets the level of the log: start the node without that variable"
@@ -67,13 +67,14 @@ pub(crate) fn set_debug(is_on: bool, configured: LogLevel) -> Result<(), Status>
     }
 
     let is_raised = is_on && !matches!(configured, LogLevel::Debug | LogLevel::Trace);
+    let was_raised = IS_RAISED.load(Relaxed);
     set_level(if is_raised {
         LogLevel::Debug
     } else {
         configured
     });
     IS_RAISED.store(is_raised, Relaxed);
-    Ok(())
+    Ok(is_raised != was_raised)
 }
 
 /// A reminder while [`set_debug`] has raised the level.

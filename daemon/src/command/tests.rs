@@ -97,7 +97,11 @@ fn offline_commands_create_no_state_directory() {
         ("close-exit", 0, r#"{"closed":false}"#),
         ("open-exit", 0, r#"{"opened":false}"#),
         ("check-state", 0, r#"{"Skipped":"there is no "#),
-        ("leave", 1, r#"{"error":"this machine is not a member"#),
+        (
+            "leave",
+            1,
+            r#"{"code":"failed","error":"this machine is not a member"#,
+        ),
     ] {
         let done = hopmeshd(&[
             "--json",

@@ -17,6 +17,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use platform::connections::{Calls, Connections};
 use platform::socket::{Connection, Socket};
+use std::io::PipeReader;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time;
@@ -29,12 +30,13 @@ use super::authorization::{Access, Caller};
 /// The response to one request, as the servers that tonic generates return it.
 pub(crate) type GrpcFuture = BoxFuture<Response<Body>, Infallible>;
 
-/// Maximum number of connections per user. A further connection closes an idle one of the same
-/// user. Most clients need a connection only for a moment, a monitor for longer.
-pub(super) const CONNECTIONS_PER_USER_MAX: usize = 32;
-/// Maximum number of connections of all users except root, because each needs a file descriptor.
-/// Connections of root are counted separately, so that no other user can displace them.
-const CONNECTIONS_MAX: usize = 128;
+/// Maximum number of connections of root, and of all operators together: more commands than a
+/// playbook runs at once. Root is counted separately, so that no other user can displace it.
+const OPERATOR_CONNECTIONS_MAX: usize = 1024;
+/// Maximum number of connections of a program. Most need one only for a moment, a monitor for longer.
+pub(super) const CONNECTIONS_PER_PROGRAM_MAX: usize = 32;
+/// Maximum number of connections of all programs, because each needs a file descriptor.
+const PROGRAM_CONNECTIONS_MAX: usize = 128;
 /// Maximum number of connections per user without any right. They are counted separately too, so
 /// that they cannot displace operators and programs.
 const CONNECTIONS_PER_VIEWER_MAX: usize = 16;
@@ -47,7 +49,7 @@ const CALLS_MAX: u32 = 16;
 const VIEWER_CALLS_MAX: u32 = 2;
 /// Maximum size of a request, in bytes. The largest valid request contains a few names.
 const REQUEST_MAX: usize = 16 * 1024;
-/// Maximum size of a request that only operators may send, in bytes. An edited policy includes its
+/// Maximum size of a request of operators and desktop users, in bytes. An edited policy includes its
 /// previous text.
 const OPERATOR_REQUEST_MAX: usize = 2 * wire::policy::FILES_LENGTH_MAX + REQUEST_MAX;
 /// Maximum size of a request about wires, in bytes: one request can renew all of them.
@@ -60,6 +62,8 @@ const WIRES: Access = Access::Program(Permission::Wires);
 /// Pause after a failed accept. The usual cause, a lack of file descriptors, does not pass
 /// immediately.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// File descriptors that are kept for commands, in case the clients of services use up all others.
+const RESERVED_DESCRIPTORS: usize = 8;
 /// How long pending responses may take after the shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
@@ -78,31 +82,41 @@ pub(crate) async fn serve(
     let daemon_uid = platform::process::effective_uid();
 
     // Each class of callers has its own limit, so that one class cannot lock out another.
-    let mut of_root = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
-    let mut of_users = Connections::new(CONNECTIONS_PER_USER_MAX, CONNECTIONS_MAX);
+    let mut of_root = Connections::new(OPERATOR_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX);
+    let mut of_operators = Connections::new(OPERATOR_CONNECTIONS_MAX, OPERATOR_CONNECTIONS_MAX);
+    let mut of_programs = Connections::new(CONNECTIONS_PER_PROGRAM_MAX, PROGRAM_CONNECTIONS_MAX);
+    let mut refused = Connections::new(CONNECTIONS_PER_PROGRAM_MAX, PROGRAM_CONNECTIONS_MAX);
     let mut of_viewers = Connections::new(CONNECTIONS_PER_VIEWER_MAX, VIEWER_CONNECTIONS_MAX);
 
     let (closing, closed) = watch::channel(());
     let mut tasks = JoinSet::new();
+    let mut reserve = vec![];
     let mut shutdown = pin!(shutdown);
 
     loop {
         tokio::select! {
             () = &mut shutdown => break,
-            stream = accept(&socket) => {
+            stream = accept(&socket, &mut reserve) => {
                 let caller = Caller::of(&stream, daemon_uid);
                 let connections = if caller.is_root() {
                     &mut of_root
+                } else if caller.program().is_none() {
+                    &mut of_operators
                 } else if caller.is_unprivileged() {
                     &mut of_viewers
                 } else {
-                    &mut of_users
+                    &mut of_programs
                 };
 
                 let user = caller.uid;
                 let calls = Calls::default();
-                let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
-                connections.add(user, tasks.spawn(task), calls);
+                if let Some(count) = connections.busy_at_limit(user) {
+                    let task = serve_connection(stream, caller, access, refuse(count), closed.clone(), calls.clone());
+                    refused.add(user, tasks.spawn(task), calls);
+                } else {
+                    let task = serve_connection(stream, caller, access, answer.clone(), closed.clone(), calls.clone());
+                    connections.add(user, tasks.spawn(task), calls);
+                }
             }
             Some(_) = tasks.join_next() => {}
         }
@@ -116,14 +130,32 @@ pub(crate) async fn serve(
     }
 }
 
-async fn accept(socket: &Socket) -> Connection {
+/// Refuses every call. Closing a busy connection instead would leave its caller in doubt whether its
+/// command has run.
+fn refuse(count: usize) -> impl Fn(&Caller, Request<Body>) -> GrpcFuture {
+    move |_, _| {
+        let message = format!(
+            "this user has {count} commands running, which is the limit: try again when one has ended"
+        );
+        Box::pin(ready(Ok(Status::resource_exhausted(message).into_http())))
+    }
+}
+
+async fn accept(socket: &Socket, reserve: &mut Vec<PipeReader>) -> Connection {
+    let missing = RESERVED_DESCRIPTORS - reserve.len();
+    reserve.extend((0..missing).map_while(|_| std::io::pipe().ok().map(|(reader, _)| reader)));
+
+    let mut is_reported = false;
     loop {
-        match socket.accept().await {
+        let error = match socket.accept().await {
             Ok(connection) => return connection,
-            Err(error) => {
+            Err(error) => error,
+        };
+        if reserve.pop().is_none() {
+            if !std::mem::replace(&mut is_reported, true) {
                 tracing::warn!(%error, "cannot accept a control connection");
-                time::sleep(ACCEPT_PAUSE).await;
             }
+            time::sleep(ACCEPT_PAUSE).await;
         }
     }
 }
@@ -152,13 +184,11 @@ pub(super) async fn serve_connection(
 
         let access = access(request.uri().path());
         let length_max = match access {
-            Access::Operator => OPERATOR_REQUEST_MAX,
+            Access::Operator | Access::Desktop => OPERATOR_REQUEST_MAX,
             WIRES => WIRES_REQUEST_MAX,
-            Access::Owner
-            | Access::Program(_)
-            | Access::Viewer(_)
-            | Access::Desktop
-            | Access::Everyone => REQUEST_MAX,
+            Access::Owner | Access::Program(_) | Access::Viewer(_) | Access::Everyone => {
+                REQUEST_MAX
+            }
         };
         let answer: GrpcFuture = match caller.check(access) {
             Ok(()) => answer(&caller, request.map(|body| limited(body, length_max))),

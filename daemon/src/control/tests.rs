@@ -17,7 +17,7 @@ use tonic::codegen::Service as _;
 use tonic::{Code, Status};
 
 use super::authorization::tests::{owner, user};
-use super::server::{CONNECTIONS_PER_USER_MAX, serve_connection};
+use super::server::{CONNECTIONS_PER_PROGRAM_MAX, serve_connection};
 use super::*;
 use platform::connections::Calls;
 
@@ -167,7 +167,7 @@ async fn idle_connections_never_keep_a_new_one_waiting() {
     let busy = tokio::spawn(ask(house.client().await));
     let asked = house.calls.recv().await.unwrap();
     let mut idle = Vec::new();
-    for _ in 0..2 * CONNECTIONS_PER_USER_MAX {
+    for _ in 0..2 * CONNECTIONS_PER_PROGRAM_MAX {
         let client = house.client().await;
         house.call(&client).await.unwrap();
         idle.push(client);

@@ -96,6 +96,7 @@ pub(crate) fn status(error: impl Into<CallError>) -> Status {
         CallErrorKind::Precondition | CallErrorKind::NeedsRootKey | CallErrorKind::NeedsPolicy => {
             Code::FailedPrecondition
         }
+        CallErrorKind::Outdated => Code::Aborted,
         CallErrorKind::Timeout => Code::DeadlineExceeded,
         CallErrorKind::Exhausted => Code::ResourceExhausted,
         CallErrorKind::Internal => Code::Internal,

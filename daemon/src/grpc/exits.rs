@@ -2,7 +2,8 @@
 
 use hopmesh::engine::{Driver, ExitSelection, Report, Split};
 use overlay::limits::EXITS_MAX;
-use overlay::{ExitState, ExitView, Node, Selected};
+use overlay::{ExitChoice, ExitState, ExitView, Node, Selected};
+use platform::clock;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
@@ -16,7 +17,7 @@ impl api::exits_server::Exits for ControlThread {
         let api::OfferExitRequest { withdraw } = call.into_inner();
         let offered = self.run(move |driver| {
             driver
-                .with_host(|host, node, directory| host.offer_exit(!withdraw, node, directory))
+                .change_offers(|host, node, directory| host.offer_exit(!withdraw, node, directory))
                 .map_err(status)?;
             let own = driver.node.claims();
             Ok(api::OfferExitReply {
@@ -30,21 +31,25 @@ impl api::exits_server::Exits for ControlThread {
     async fn select(&self, call: Request<api::SelectExitRequest>) -> Reply<api::SelectExitReply> {
         let request = call.into_inner();
         let (done, outcome) = oneshot::channel();
-        self.run(move |driver| {
+        let requested = self.run(move |driver| {
+            let before = driver.report().exit_choice;
             let is_forced = request.force;
             let choice = parse_choice(request, &driver.node)?;
             let requested =
                 driver.with_host(|host, node, _| host.use_exit(choice, is_forced, done, node));
-            requested.map_err(status)
-        })
-        .await?;
+            requested.map(|()| before).map_err(status)
+        });
+        let before = requested.await?;
 
         // `use_exit` only requests the change. The control loop applies it afterwards.
         outcome
             .await
             .map_err(|_| shutting_down())?
             .map_err(status)?;
-        let reply = self.run(|driver| Ok(selection(driver)));
+        let reply = self.run(move |driver| {
+            driver.note_effect((driver.report().exit_choice != before).into());
+            Ok(selection(driver))
+        });
         reply.await.map(Response::new)
     }
 
@@ -127,12 +132,13 @@ fn selection(driver: &Driver) -> api::SelectExitReply {
     let Some(exit) = exits.into_iter().find(|it| it.is_selected) else {
         return api::SelectExitReply::default();
     };
+    let problem = driver.node.naming().exit_obstacle(clock::now());
     api::SelectExitReply {
         node: exit.node,
         id: exit.id,
         allow_lan,
-        problem: exit.problem,
-        problem_detail: exit.problem_detail,
+        problem: texts(&problem).concat(),
+        problem_detail: problem.as_ref().map(Into::into),
         is_userspace: driver.is_userspace(),
         standbys,
         only: exit.only,
@@ -166,6 +172,8 @@ pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
         allow_lan: choice.is_some_and(|choice| choice.allow_lan),
         is_exit: report.is_exit,
         requires_approval: node.naming().requires_exit_approval(),
+        needs_approval: report.is_exit && !node.naming().is_approved_exit(&node.claims().node),
+        is_automatic: choice.is_some_and(|choice| choice.exits() == ExitChoice::Fastest),
     }
 }
 
@@ -188,6 +196,7 @@ fn exit(view: &ExitView, split: Option<&Split>) -> api::Exit {
         ipv6: view.families.v6,
         is_selected: view.is_chosen,
         is_standby: view.is_standby,
+        is_in_use: view.is_in_use,
         only: split.map(Split::only).unwrap_or_default().to_vec(),
         except: split.map(Split::except).unwrap_or_default().to_vec(),
         problem: view

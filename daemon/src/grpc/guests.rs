@@ -9,15 +9,18 @@ use std::time::{Duration, Instant};
 
 use hopmesh::engine::Driver;
 use overlay::fastpath::GUEST_MTU;
+use overlay::state::StateFile;
 use overlay::{GuestRequest, HostedGuest, RouteState, RouteView, ZoneGuest};
 use platform::clock;
 use platform::host::everything;
 use tonic::{Request, Response, Status};
 use wire::{GuestKey, HostPort, Name};
 
+use self::for_users::Claim;
 pub(crate) use self::for_users::host_for_users;
 use super::Reply;
 use super::convert::{invalid, parse_address, parse_node, status, texts};
+use super::revocation::is_removed_guest;
 use super::users::parse_user;
 use crate::control_thread::{ControlThread, ReplySender};
 
@@ -80,14 +83,18 @@ impl api::guests_server::Guests for ControlThread {
             return Err(invalid("only its host can choose the address of a guest"));
         }
 
-        if let Some(user) = plan.user {
-            self.claim_guest(user, plan.guest).await?;
-        }
         let (key, full_tunnel) = (guest.key, request.full_tunnel);
+        let claim = plan.user.map(|user| (user, plan.guest));
         let added = if plan.is_local {
-            let added = self.add_here(guest, full_tunnel).await?;
+            let claim = self.claim_by_request(claim).await?;
+            let added = self.add_here(guest, claim, full_tunnel).await?;
             self.set_endpoints(added, key, endpoint, full_tunnel).await
         } else {
+            if let Some((user, id)) = self.claim_by_request(claim).await? {
+                let claimed =
+                    self.change(move |node, now| node.users_mut().claim_guest(&user, id, now));
+                claimed.await?;
+            }
             self.add_elsewhere(plan.guest, guest.name, endpoint, full_tunnel)
                 .await
         };
@@ -105,15 +112,40 @@ impl api::guests_server::Guests for ControlThread {
 
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let selector = parse_node(call.into_inner().name)?;
-        let guest = self.run(move |driver| {
-            let naming = driver.node.naming();
-            naming.select_guest(&selector).map_err(status)
-        });
-        let request = api::RevokeMachinesRequest {
-            machines: vec![guest.await?.v6.to_string()],
-            ..<_>::default()
+        let guest = self.run(
+            move |driver| match driver.node.naming().select_guest(&selector) {
+                Ok(guest) => Ok(Ok(guest)),
+                Err(_) if is_removed_guest(driver, &selector) => Ok(Err(selector)),
+                Err(error) => Err(status(error)),
+            },
+        );
+        let guest = match guest.await? {
+            Ok(guest) => guest,
+            Err(name) => {
+                self.note_change(false);
+                return Ok(Response::new(api::RemoveGuestReply {
+                    name,
+                    ..<_>::default()
+                }));
+            }
         };
 
+        // Unlike a revocation, this lets the host add the same key again.
+        let name = guest.name.clone();
+        if guest.host == self.run(|driver| Ok(driver.node.claims().node)).await? {
+            let removed = self.change(move |node, now| node.naming_mut().remove_guest(&name, now));
+            self.remove_once(format!("guest {}", guest.name), removed)
+                .await?;
+            return Ok(Response::new(api::RemoveGuestReply {
+                name: guest.name.to_string(),
+                ..<_>::default()
+            }));
+        }
+
+        let request = api::RevokeMachinesRequest {
+            machines: vec![guest.v6.to_string()],
+            ..<_>::default()
+        };
         let removed = self.revoke_all(request).await?.pop().unwrap_or_default();
         Ok(Response::new(api::RemoveGuestReply {
             name: removed.node,
@@ -128,6 +160,7 @@ impl ControlThread {
     async fn add_here(
         &self,
         guest: GuestRequest,
+        claim: Option<Claim>,
         full_tunnel: bool,
     ) -> Result<api::AddGuestReply, Status> {
         let added = self.ask(move |daemon, driver, reply| {
@@ -137,7 +170,7 @@ impl ControlThread {
                 until: clock::now() + ADDRESS_TIMEOUT,
                 reply,
             };
-            match add(driver, guest, full_tunnel) {
+            match add(driver, guest, claim, full_tunnel) {
                 Ok(()) => daemon.new_guests.0.push(new),
                 Err(error) => drop(new.reply.send(Err(error))),
             }
@@ -200,14 +233,42 @@ impl NewGuests {
     }
 }
 
-fn add(driver: &mut Driver, request: GuestRequest, full_tunnel: bool) -> Result<(), Status> {
+/// Adds a guest, and gives it to a user. A guest with this name and key stays as it is.
+fn add(
+    driver: &mut Driver,
+    request: GuestRequest,
+    claim: Option<Claim>,
+    full_tunnel: bool,
+) -> Result<(), Status> {
     check_tunnel(driver, full_tunnel)?;
-    driver
-        .node
-        .naming_mut()
-        .add_guest(request, clock::now())
-        .map_err(status)?;
-    driver.save().map_err(status)
+    let hosted = driver.node.naming().hosted_guests();
+    let exists = hosted.values().any(|it| {
+        let has_address = |wanted| it.v4.map(IpAddr::V4) == Some(wanted);
+        it.name == request.name && it.key == request.key && request.address.is_none_or(has_address)
+    });
+
+    let name = request.name.clone();
+    let mut is_added = false;
+    let added = driver.transact(|driver| {
+        if let Some((user, id)) = claim {
+            driver
+                .node
+                .users_mut()
+                .claim_guest(&user, id, clock::now())?;
+        }
+        if !exists {
+            driver.must_have_room(StateFile::Guests)?;
+            driver.node.naming_mut().add_guest(request, clock::now())?;
+            is_added = true;
+        }
+        Ok(())
+    });
+
+    // The ledger has refused the claim.
+    if added.is_err() && is_added {
+        let _is_there = driver.node.naming_mut().remove_guest(&name, clock::now());
+    }
+    added.map_err(status)
 }
 
 fn check_tunnel(driver: &Driver, full_tunnel: bool) -> Result<(), Status> {

@@ -11,21 +11,23 @@ use crate::control_thread::ControlThread;
 #[tonic::async_trait]
 impl api::daemon_server::Daemon for ControlThread {
     async fn reload(&self, _: Request<api::ReloadRequest>) -> Reply<api::ReloadReply> {
-        self.ask(|daemon, _, answer| daemon.reload.request(Some(answer)))
-            .await
-            .map(Response::new)
+        let reply = self.ask(|daemon, _, answer| daemon.reload.request(Some(answer)));
+        let reply = reply.await?;
+        self.note_change(!reply.applied.is_empty());
+        Ok(Response::new(reply))
     }
 
     async fn debug_log(&self, call: Request<api::DebugLogRequest>) -> Reply<api::DebugLogReply> {
         let api::DebugLogRequest { is_on } = call.into_inner();
-        self.run(move |driver| log::set_debug(is_on, driver.settings().log.level))
-            .await?;
+        let set = self.run(move |driver| log::set_debug(is_on, driver.settings().log.level));
+        self.note_change(set.await?);
         Ok(Response::new(api::DebugLogReply {}))
     }
 
     async fn down(&self, _: Request<api::DownRequest>) -> Reply<api::DownReply> {
         self.ask(|daemon, driver, answer| daemon.end(Shutdown::Down, Some(answer), driver))
             .await?;
+        self.note_change(true);
         Ok(Response::new(api::DownReply {}))
     }
 
@@ -35,6 +37,8 @@ impl api::daemon_server::Daemon for ControlThread {
             Ok(()) => daemon.end(Shutdown::Leave, Some(answer), driver),
             Err(error) => drop(answer.send(Err(status(error)))),
         });
-        left.await.map(|()| Response::new(api::LeaveReply {}))
+        left.await?;
+        self.note_change(true);
+        Ok(Response::new(api::LeaveReply {}))
     }
 }

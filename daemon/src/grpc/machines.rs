@@ -1,6 +1,6 @@
 //! Lists all nodes and guests, and changes the roles of nodes.
 
-use overlay::{MachineDetails, MachineView, Node, RoleChange};
+use overlay::{Action, CommandError, MachineDetails, MachineView, Node, RoleChange};
 use platform::clock;
 use tonic::{Request, Response, Status};
 
@@ -49,6 +49,28 @@ impl api::machines_server::Machines for ControlThread {
             .await
             .map(role_reply)
             .map(Response::new)
+    }
+
+    async fn actions(&self, call: Request<api::ActionsRequest>) -> Reply<api::ActionsReply> {
+        let selector = call.into_inner().machine.map(parse_node).transpose()?;
+        let checked = self.run(move |driver| {
+            let (node, now) = (&driver.node, clock::now());
+            match selector {
+                Some(selector) => node.actions_on(&selector, now).map_err(status),
+                None => Ok(node.actions(now)),
+            }
+        });
+
+        let action = |(name, result): Action| {
+            let action = api::Action {
+                is_permitted: result.as_ref().err().is_none_or(CommandError::is_temporary),
+                obstacle: texts(result.err()).concat(),
+            };
+            (name.to_owned(), action)
+        };
+        Ok(Response::new(api::ActionsReply {
+            actions: checked.await?.into_iter().map(action).collect(),
+        }))
     }
 }
 

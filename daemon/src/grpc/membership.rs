@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use hopmesh::engine::{Driver, Rotated};
+use hopmesh::engine::{Driver, Effect, Rotated};
+use overlay::state::StateFile;
 use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
 use problem::Warning;
@@ -31,18 +32,7 @@ impl api::membership_server::Membership for ControlThread {
         let request = parse_invite(call.into_inner())?;
         let (invite, user) = self.create_invite(request).await?;
 
-        let reply = self.run(move |driver| {
-            // A user's invite has the addresses of the admin, whose verdict is unknown here.
-            let is_ours = invite.issuer == driver.node.claims().node;
-            Ok(api::InviteReply {
-                invite: invite.to_string(),
-                expires_unix: invite.expires_s,
-                older_machines: texts(driver.node.old_machines()),
-                id: invite.id.to_string(),
-                outside: is_ours.then(|| (&driver.outside().access).into()),
-                user: user.map(|user| user.to_string()),
-            })
-        });
+        let reply = self.run(move |driver| Ok(invite_reply(driver, &invite, user.as_ref())));
         reply.await.map(Response::new)
     }
 
@@ -110,16 +100,27 @@ impl api::membership_server::Membership for ControlThread {
         let api::RenameRequest { name, node } = call.into_inner();
         let node = node.map(parse_node).transpose()?;
         let name: Name = name.parse().map_err(invalid)?;
-        if let Some(machine) = node.clone()
-            && let Some(reply) = self.rename_by_request(machine, name.clone()).await?
-        {
-            return Ok(Response::new(reply));
-        }
+        let Some(machine) = node else {
+            return self.rename_here(None, name).await.map(Response::new);
+        };
 
-        let renamed = self.ask(move |daemon, driver, answer| {
-            daemon.renaming.start(driver, node.as_deref(), name, answer)
+        // A guest keeps no former name by which a repetition could find it.
+        let reply = api::RenameReply {
+            node: name.to_string(),
+            former_name: machine.clone(),
+            ..<_>::default()
+        };
+        let description = format!("name {machine} {name}");
+        let renamed = self.remove_once(description, async {
+            match self
+                .rename_by_request(machine.clone(), name.clone())
+                .await?
+            {
+                Some(reply) => Ok(reply),
+                None => self.rename_here(Some(machine), name).await,
+            }
         });
-        renamed.await.map(Response::new)
+        Ok(Response::new(renamed.await?.unwrap_or(reply)))
     }
 
     async fn assign(&self, call: Request<api::AssignRequest>) -> Reply<api::AssignReply> {
@@ -174,16 +175,16 @@ impl api::membership_server::Membership for ControlThread {
     }
 
     async fn approve(&self, call: Request<api::ApproveRequest>) -> Reply<api::ApproveReply> {
-        let machine = parse_node(call.into_inner().node)?;
-        let (Selected { name, node }, warnings) = self
-            .decide(move |node, now| node.approve(&machine, now))
-            .await?;
-        Ok(Response::new(api::ApproveReply {
-            node: name.to_string(),
-            id: node.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
-        }))
+        let approved = self.approve_all(vec![call.into_inner().node]).await?.pop();
+        Ok(Response::new(approved.unwrap_or_default()))
+    }
+
+    async fn approve_machines(
+        &self,
+        call: Request<api::ApproveMachinesRequest>,
+    ) -> Reply<api::ApproveMachinesReply> {
+        let machines = self.approve_all(call.into_inner().machines).await?;
+        Ok(Response::new(api::ApproveMachinesReply { machines }))
     }
 
     async fn approve_entry(
@@ -191,9 +192,10 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::ApproveEntryRequest>,
     ) -> Reply<api::ApproveEntryReply> {
         let entry = parse_entry(&call.into_inner().entry)?;
-        let (count, warnings) = self
-            .decide(move |node, now| node.approve_entry(&entry, now))
-            .await?;
+        let description = format!("void {entry}");
+        let approved = self.decide(move |node, now| node.approve_entry(&entry, now));
+        let approved = self.remove_once(description, approved).await?;
+        let (count, warnings) = approved.unwrap_or_default();
         Ok(Response::new(api::ApproveEntryReply {
             count: count as u64,
             warnings: texts(&warnings),
@@ -203,12 +205,16 @@ impl api::membership_server::Membership for ControlThread {
 
     async fn dismiss(&self, call: Request<api::DismissRequest>) -> Reply<api::DismissReply> {
         let entries = parse_dismissal(call.get_ref())?;
-        let dismissal = self
-            .change(move |node, now| node.dismiss(&entries, now))
-            .await?;
+        let description = format!("setback {}", entries.join(" "));
+        let dismissed = self.change(move |node, now| node.dismiss(&entries, now));
+        let dismissal = self.remove_once(description, dismissed).await?;
+
+        // A hold ends without an entry.
+        let count = dismissal.map_or(0, |it| it.count);
+        self.note_change(count > 0);
         Ok(Response::new(api::DismissReply {
-            count: dismissal.count as u64,
-            is_only_here: dismissal.is_only_here,
+            count: count as u64,
+            is_only_here: dismissal.is_some_and(|it| it.is_only_here),
         }))
     }
 
@@ -237,7 +243,7 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
         let keys = self
-            .change(move |node, now| node.recovery_keys(holders, now))
+            .change_root_key(move |node, now| node.recovery_keys(holders, now))
             .await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
@@ -254,7 +260,9 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::UseRecoveryKeyReply> {
         let keys = parse_keys(call.into_inner().lines)?;
         let (warnings, own) = self
-            .change(move |node, now| Ok((node.recovery_warnings(), node.recover(&keys, now)?)))
+            .change_root_key(move |node, now| {
+                Ok((node.recovery_warnings(), node.recover(&keys, now)?))
+            })
             .await?;
         tracing::info!("this machine now holds the network's root key");
         Ok(Response::new(api::UseRecoveryKeyReply {
@@ -278,8 +286,13 @@ impl api::membership_server::Membership for ControlThread {
         &self,
         _: Request<api::EraseRootKeyRequest>,
     ) -> Reply<api::EraseRootKeyReply> {
-        self.change(Node::erase_root_key).await?;
-        tracing::info!("erased the network's root key from this machine");
+        let erased = self.change_root_key(|node, now| match node.erase_root_key(now) {
+            Err(CommandError::NoRootKeyStored) if node.has_erased_root_key() => Ok(false),
+            erased => erased.map(|()| true),
+        });
+        if erased.await? {
+            tracing::info!("erased the network's root key from this machine");
+        }
         Ok(Response::new(api::EraseRootKeyReply {}))
     }
 
@@ -314,11 +327,53 @@ impl api::membership_server::Membership for ControlThread {
                 ..<_>::default()
             },
         };
+        self.note_change(!reply.needs_invite);
         Ok(Response::new(reply))
     }
 }
 
 impl ControlThread {
+    async fn approve_all(&self, machines: Vec<String>) -> Result<Vec<api::ApproveReply>, Status> {
+        let machines = machines.into_iter().map(parse_node);
+        let machines = machines.collect::<Result<Vec<_>, _>>()?;
+        let approved = self.decide(move |node, now| {
+            let approved = machines.iter().map(|machine| node.approve(machine, now));
+            approved.collect::<Result<Vec<_>, _>>()
+        });
+
+        let (approved, warnings) = approved.await?;
+        let reply = |Selected { name, node }| api::ApproveReply {
+            node: name.to_string(),
+            id: node.to_string(),
+            warnings: texts(&warnings),
+            warning_details: notices(&warnings),
+        };
+        Ok(approved.into_iter().map(reply).collect())
+    }
+
+    /// Like [`ControlThread::change`], for a command that also changes the file with the root key.
+    async fn change_root_key<T: Send + 'static>(
+        &self,
+        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
+    ) -> Result<T, Status> {
+        let checked = self.run(|driver| driver.must_have_room(StateFile::Network).map_err(status));
+        checked.await?;
+        self.change(command).await
+    }
+
+    async fn rename_here(
+        &self,
+        machine: Option<String>,
+        name: Name,
+    ) -> Result<api::RenameReply, Status> {
+        self.ask(move |daemon, driver, answer| {
+            daemon
+                .renaming
+                .start(driver, machine.as_deref(), name, answer)
+        })
+        .await
+    }
+
     /// Asks an admin or a host to rename a user's device. `None` if that is up to this node.
     async fn rename_by_request(
         &self,
@@ -363,7 +418,24 @@ impl ControlThread {
     }
 }
 
-fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
+pub(super) fn invite_reply(
+    driver: &Driver,
+    invite: &Invite,
+    user: Option<&Name>,
+) -> api::InviteReply {
+    // A user's invite has the addresses of the admin, whose verdict is unknown here.
+    let is_ours = invite.issuer == driver.node.claims().node;
+    api::InviteReply {
+        invite: invite.to_string(),
+        expires_unix: invite.expires_s,
+        older_machines: texts(driver.node.old_machines()),
+        id: invite.id.to_string(),
+        outside: is_ours.then(|| (&driver.outside().access).into()),
+        user: user.map(Name::to_string),
+    }
+}
+
+pub(super) fn parse_invite(request: api::InviteRequest) -> Result<InviteRequest, Status> {
     let role = match request.role() {
         api::Role::Unspecified | api::Role::Member => InviteRole::Member,
         api::Role::Admin => InviteRole::Admin,
@@ -506,8 +578,11 @@ impl Renaming {
             return;
         }
 
-        let answer = match driver.node.rename(machine, name.clone(), clock::now()) {
+        let renamed =
+            driver.transact(|it| Ok(it.node.rename(machine, name.clone(), clock::now())?));
+        let answer = match renamed {
             Ok(selected) if driver.node.wants_name() => {
+                driver.note_effect(Effect::Changed);
                 if let Some(earlier) = self.0.replace(Waiting {
                     selected,
                     name,
@@ -520,10 +595,7 @@ impl Renaming {
                 }
                 return;
             }
-            Ok(selected) => driver
-                .save()
-                .map(|()| renamed_to(&selected, &name, &driver.node)),
-            Err(error) => Err(error.into()),
+            renamed => renamed.map(|selected| renamed_to(&selected, &name, &driver.node)),
         };
         let _gone = reply.send(answer.map_err(status));
     }
@@ -553,13 +625,12 @@ impl Renaming {
 
 fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::RenameReply, Status> {
     let node = name.to_string();
-    let former_name = driver
-        .node
-        .naming_mut()
-        .rename_guest(guest, name, clock::now())
-        .map_err(status)?
-        .to_string();
-    driver.save().map_err(status)?;
+    let renamed = driver.transact(|driver| {
+        driver.must_have_room(StateFile::Guests)?;
+        let mut naming = driver.node.naming_mut();
+        Ok(naming.rename_guest(guest, name, clock::now())?)
+    });
+    let former_name = renamed.map_err(status)?.to_string();
     Ok(api::RenameReply {
         node,
         former_name,

@@ -13,6 +13,7 @@ mod lifecycle;
 mod log;
 mod machines;
 mod membership;
+mod outcome;
 mod policy;
 mod records;
 mod revocation;
@@ -28,6 +29,7 @@ mod vwires;
 pub(crate) use diagnosis::{path_choice, status};
 pub(crate) use guests::{GuestNetwork, NewGuests, guest_network, guests, host_for_users};
 pub(crate) use membership::Renaming;
+pub(crate) use outcome::Outcome;
 pub(crate) use ssh::SshAuthority;
 pub(crate) use sso::Renewing;
 pub(crate) use viewers::Viewers;
@@ -106,7 +108,8 @@ pub(crate) fn access(path: &str) -> Access {
         "/hopmesh.v1.Ssh/Certify" => return Access::Everyone,
         "/hopmesh.v1.Diagnosis/History"
         | "/hopmesh.v1.Diagnosis/Mesh"
-        | "/hopmesh.v1.Exits/Select" => return Access::Desktop,
+        | "/hopmesh.v1.Exits/Select"
+        | "/hopmesh.v1.Machines/Actions" => return Access::Desktop,
         "/hopmesh.v1.Policy/Grants" | "/hopmesh.v1.Policy/Watch" => Permission::Allowed,
         "/hopmesh.v1.Services/Watch" => Permission::Watch,
         "/hopmesh.v1.Services/Publish" | "/hopmesh.v1.Services/Unpublish" => Permission::Publish,
@@ -138,7 +141,10 @@ pub(crate) fn services(
     move |caller, request| {
         let admitted = admit(caller, request.uri().path(), jobs.clone(), &viewers);
         match admitted.and_then(|thread| with_metadata(thread, caller, &request)) {
-            Ok(thread) => answer(thread, caller.clone(), request),
+            Ok(thread) => {
+                let outcome = thread.outcome.clone();
+                outcome.report(answer(thread, caller.clone(), request))
+            }
             Err(refusal) => Box::pin(ready(Ok(refusal.into_http()))),
         }
     }
@@ -154,7 +160,10 @@ fn admit(
 ) -> Result<ControlThread, Status> {
     let access = access(path);
     let Err(refusal) = caller.check_own_rights(access) else {
-        return Ok(ControlThread::new(jobs, caller.is_root()));
+        return Ok(match caller.program() {
+            Some(_) => ControlThread::for_program(jobs),
+            None => ControlThread::for_operator(jobs),
+        });
     };
 
     let Some(uid) = caller.program() else {
@@ -306,7 +315,8 @@ mod tests {
             [
                 "/hopmesh.v1.Diagnosis/History",
                 "/hopmesh.v1.Diagnosis/Mesh",
-                "/hopmesh.v1.Exits/Select"
+                "/hopmesh.v1.Exits/Select",
+                "/hopmesh.v1.Machines/Actions"
             ]
         );
         assert_eq!(of(Access::Everyone), ["/hopmesh.v1.Ssh/Certify"]);

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use overlay::limits::REGO_PAIRS_MAX;
 use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
+use platform::clock;
 use policy::files::{self, RULES};
-use policy::{Explanation, History, Inventory, Ports, Resource, Table};
+use policy::{Document, Explanation, History, Inventory, Ports, Prospects, Resource, Table};
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
@@ -33,43 +34,36 @@ const LOG_CHANGES_MAX: usize = 50;
 impl api::policy_server::Policy for ControlThread {
     async fn get(&self, call: Request<api::GetPolicyRequest>) -> Reply<api::GetPolicyReply> {
         let policy = self.policy().await?;
-        let id = call.into_inner().version;
+        let api::GetPolicyRequest {
+            version: id,
+            before,
+        } = call.into_inner();
         let files = if id.is_empty() {
             let signed = policy.signed.as_deref().cloned();
             signed.ok_or_else(|| status(CommandError::PolicyMissing))?
         } else {
-            files_of(&policy.history.with(&policy.void), &id)?
+            let history = policy.history.with(&policy.void);
+            let version = find_version(&history, &id)?;
+            if before {
+                history.merged(&version.header.parents)
+            } else {
+                history.files(version)
+            }
         };
         let documents = files::with(&files::rego(&files), RULES, files::rules(&files));
         Ok(Response::new(api::GetPolicyReply {
             documents,
             is_set: files.contains_key(RULES),
+            digest: files::digest(&files),
         }))
     }
 
     async fn test(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
-        Ok(Response::new(
-            self.test_change(call.into_inner()).await?.effect,
-        ))
+        self.test_change(call.into_inner()).await.map(Response::new)
     }
 
     async fn set(&self, call: Request<api::PolicyChange>) -> Reply<api::PolicyEffect> {
-        let change::Tested {
-            files,
-            parents,
-            mut effect,
-        } = self.test_change(call.into_inner()).await?;
-        if let Some(failure) = effect.failures.first() {
-            return Err(Status::failed_precondition(format!(
-                "the policy is unchanged, because {failure}"
-            )));
-        }
-        if !effect.is_unchanged {
-            let signed =
-                self.change(move |node, now| node.access_mut().set_policy(&files, parents, now));
-            effect.version = signed.await?.to_string();
-        }
-        Ok(Response::new(effect))
+        self.sign_change(call.into_inner()).await.map(Response::new)
     }
 
     async fn log(&self, call: Request<api::PolicyLogRequest>) -> Reply<api::PolicyLogReply> {
@@ -102,19 +96,21 @@ impl api::policy_server::Policy for ControlThread {
         _: Request<api::PolicyMachinesRequest>,
     ) -> Reply<api::PolicyMachinesReply> {
         self.survey().await?;
-        let (latest, machines) = self
-            .run(|driver| {
-                Ok((
-                    driver.node.access().policy().history.heads(),
-                    driver.node.access().machine_policies(),
-                ))
-            })
-            .await?;
+        let read = self.run(|driver| {
+            let access = driver.node.access();
+            let void = Vec::from_iter(access.policy().void.iter().map(|version| version.id));
+            Ok((
+                access.policy().history.heads(),
+                void,
+                access.machine_policies(),
+            ))
+        });
+        let (latest, void, machines) = read.await?;
         Ok(Response::new(api::PolicyMachinesReply {
             versions: texts(&latest),
             machines: machines
                 .iter()
-                .map(|machine| machine_entry(machine, &latest))
+                .map(|machine| machine_entry(machine, &latest, &void))
                 .collect(),
         }))
     }
@@ -160,7 +156,7 @@ impl api::policy_server::Policy for ControlThread {
             .inventory(document.services().cloned().chain(service).collect())
             .await?;
 
-        let table = compute(|| Table::compile(document, inventory, &[])).await?;
+        let table = self.table_for([&from, &to], document, inventory).await?;
         let questions = table
             .questions(&from, &to, ports.as_ref())
             .map_err(Status::not_found)?;
@@ -212,16 +208,22 @@ impl api::policy_server::Policy for ControlThread {
 
     async fn change_tags(&self, call: Request<api::ChangeTagsRequest>) -> Reply<api::TagReply> {
         let request = call.into_inner();
-        let machine = parse_node(request.machine)?;
+        let machines = [request.further_machines, vec![request.machine]].concat();
+        let machines = machines.into_iter().map(parse_node);
+        let machines = machines.collect::<Result<Vec<_>, _>>()?;
         let add = parse_name_set(&request.add)?;
         let remove = parse_name_set(&request.remove)?;
         if let Some(tag) = add.iter().find(|tag| remove.contains(tag)) {
             return Err(invalid(format!("{tag} cannot be both added and removed")));
         }
 
-        let ((name, tags), warnings) = self
-            .decide(move |node, now| node.access_mut().change_tags(&machine, &add, &remove, now))
-            .await?;
+        // The reply is about `machine`, which comes last.
+        let changed = self.decide(move |node, now| {
+            machines.iter().try_fold(<_>::default(), |_, machine| {
+                node.access_mut().change_tags(machine, &add, &remove, now)
+            })
+        });
+        let ((name, tags), warnings) = changed.await?;
         Ok(Response::new(tag_reply(name, &tags, &warnings)))
     }
 }
@@ -230,6 +232,26 @@ impl ControlThread {
     async fn policy(&self) -> Result<PolicyView, Status> {
         self.run(|driver| Ok(driver.node.access().policy().clone()))
             .await
+    }
+
+    async fn prospects(&self) -> Result<Prospects, Status> {
+        self.run(|driver| Ok(driver.node.access().prospects(clock::now())))
+            .await
+    }
+
+    /// The table for a question with these ends, which may name machines that do not exist yet.
+    async fn table_for(
+        &self,
+        ends: [&str; 2],
+        document: Arc<Document>,
+        inventory: Inventory,
+    ) -> Result<Table, Status> {
+        let prospects = self.prospects().await?;
+        let [from, to] = ends.map(str::to_owned);
+        compute(move || {
+            Table::compile(document, inventory, &[]).for_question([&from, &to], &prospects)
+        })
+        .await
     }
 
     /// The inventory with all known services and the given ones. Services of other shards are
@@ -287,16 +309,13 @@ fn current_files(policy: &PolicyView) -> Result<&PolicyFiles, Status> {
         .ok_or_else(|| status(CommandError::PolicyMissing))
 }
 
-fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
+fn find_version<'a>(history: &'a History, id: &str) -> Result<&'a PolicyVersion, Status> {
     let mut found = history
         .versions()
         .into_iter()
         .filter(|version| version.id.to_string().starts_with(id));
-    let files = match (found.next(), found.next()) {
-        (Some(only), None) => Some(history.files(only)),
-        _ => None,
-    };
-    files.ok_or_else(|| {
+    let only = found.next().filter(|_| found.next().is_none());
+    only.ok_or_else(|| {
         Status::not_found(format!(
             "{id:?} does not identify a version: `hopmesh policy log` lists them"
         ))
@@ -304,7 +323,7 @@ fn files_of(history: &History, id: &str) -> Result<PolicyFiles, Status> {
 }
 
 fn log_entry(history: &History, version: &PolicyVersion, author: &Name) -> api::PolicyVersion {
-    let (before, _) = history.merged(&version.header.parents);
+    let before = history.merged(&version.header.parents);
     let after = history.files(version);
 
     let mut changes = files::differences(&before, &after);
@@ -332,10 +351,20 @@ fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagRe
     }
 }
 
-fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePolicy {
+fn machine_entry(
+    machine: &MachinePolicy,
+    latest: &[ChunkId],
+    void: &[ChunkId],
+) -> api::MachinePolicy {
+    // A machine reports the versions that it holds after those that count.
+    let has_hold = |versions: &[ChunkId]| {
+        let others = versions.strip_prefix(latest);
+        others.is_some_and(|others| others.iter().all(|it| void.contains(it)))
+    };
     let state = match &machine.report {
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
+        Some(report) if has_hold(&report.versions) => api::PolicyState::Held,
         _ if machine.predates_ledger() => api::PolicyState::OldNode,
         Some(_) => api::PolicyState::Different,
         None => api::PolicyState::Unspecified,
@@ -354,7 +383,7 @@ fn machine_entry(machine: &MachinePolicy, latest: &[ChunkId]) -> api::MachinePol
 
 /// A number alone is a TCP port.
 fn parse_port(text: &str) -> Result<Option<Ports>, String> {
-    match text.trim() {
+    match text.trim().to_ascii_lowercase().as_str() {
         "" => Ok(None),
         port if port.starts_with(|first: char| first.is_ascii_digit()) => {
             format!("tcp/{port}").parse().map(Some)
@@ -436,6 +465,7 @@ mod tests {
     #[test]
     fn only_a_machine_that_receives_the_ledger_is_expected_to_catch_up() {
         let (previous, latest) = ([ChunkId([1; 32])], [ChunkId([2; 32])]);
+        let void = ChunkId([3; 32]);
         let state = |revision: Revision, versions: Option<&[ChunkId]>| {
             let report = versions.map(|versions| PolicyReport {
                 versions: versions.to_vec(),
@@ -448,11 +478,12 @@ mod tests {
                 report,
                 revision: Some(revision),
             };
-            machine_entry(&machine, &latest).state()
+            machine_entry(&machine, &latest, &[void]).state()
         };
         let (old, new) = (Revision::EIGHTH, Revision::NINTH);
 
         assert_eq!(state(new, Some(&previous)), api::PolicyState::Different);
+        assert_eq!(state(new, Some(&[latest[0], void])), api::PolicyState::Held);
         assert_eq!(state(new, None), api::PolicyState::Unspecified);
 
         assert_eq!(state(old, Some(&previous)), api::PolicyState::OldNode);

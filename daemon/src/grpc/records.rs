@@ -14,16 +14,17 @@ use std::time::{Duration, Instant};
 
 use api::RecordChangeKind;
 use futures_util::stream::{iter, try_unfold};
-use hopmesh::engine::Driver;
+use hopmesh::engine::{CallError, CallErrorKind, Driver, Effect};
+use overlay::state::StateFile;
 use overlay::{AppRecord, AppRecordError, AppRecords, Node};
 use platform::clock;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use wire::record::AppRecordName;
 
-use super::convert::{invalid, shutting_down, status};
+use super::convert::{invalid, shutting_down};
 use super::{Replies, Reply};
 use crate::control::Caller;
 use crate::control_thread::ControlThread;
@@ -61,11 +62,18 @@ impl api::records_server::Records for Records {
         let api::PutRecordRequest { name, value, ttl_s } = call.into_inner();
         let name = self.writable(&name)?;
         let ttl = ttl_s.map(|ttl_s| Duration::from_secs(ttl_s.into()));
-        self.write(move |node| {
-            node.directory_mut()
-                .put_record(&name, &value, ttl, clock::now())
-        })
-        .await?;
+        let put = self.thread.transact(move |driver| {
+            match ttl {
+                // Each put of a lease renews it.
+                Some(_) => driver.note_effect(Effect::Changed),
+                None if driver.node.directory().has_record(&name, &value) => {}
+                None => driver.must_have_room(StateFile::AppRecords)?,
+            }
+            let mut directory = driver.node.directory_mut();
+            let put = directory.put_record(&name, &value, ttl, clock::now());
+            put.map_err(rejected)
+        });
+        put.await?;
         Ok(Response::new(api::PutRecordReply {}))
     }
 
@@ -74,8 +82,23 @@ impl api::records_server::Records for Records {
         call: Request<api::DeleteRecordRequest>,
     ) -> Reply<api::DeleteRecordReply> {
         let name = self.writable(&call.into_inner().name)?;
-        self.write(move |node| node.directory_mut().delete_record(&name, clock::now()))
-            .await?;
+        let description = format!("record {name}");
+        let deleted = self.thread.transact(move |driver| {
+            let deleted = driver
+                .node
+                .directory_mut()
+                .delete_record(&name, clock::now());
+            deleted.map_err(rejected)?;
+            driver.note_effect(Effect::Changed);
+            Ok(())
+        });
+
+        // Programs delete too many records to remember.
+        if self.caller.program().is_some() {
+            deleted.await?;
+        } else {
+            self.thread.remove_once(description, deleted).await?;
+        }
         Ok(Response::new(api::DeleteRecordReply {}))
     }
 
@@ -118,30 +141,18 @@ impl Records {
         self.caller.check_record(name.as_str())?;
         Ok(name)
     }
-
-    /// Changes a record, and returns when that is on the disk.
-    async fn write(
-        &self,
-        change: impl FnOnce(&mut Node) -> Result<(), AppRecordError> + Send + 'static,
-    ) -> Result<(), Status> {
-        let written = self.thread.run(|driver| {
-            change(&mut driver.node).map_err(rejected)?;
-            driver.save().map_err(status)
-        });
-        written.await
-    }
 }
 
-fn rejected(error: AppRecordError) -> Status {
-    let code = match error {
-        AppRecordError::TooLong | AppRecordError::Ttl => Code::InvalidArgument,
-        AppRecordError::NotFound(_) => Code::NotFound,
+fn rejected(error: AppRecordError) -> CallError {
+    let kind = match error {
+        AppRecordError::TooLong | AppRecordError::Ttl => CallErrorKind::InvalidArgument,
+        AppRecordError::NotFound(_) => CallErrorKind::NotFound,
         AppRecordError::Revoked
         | AppRecordError::Public
         | AppRecordError::NamespaceFull(_)
-        | AppRecordError::TooManyNames => Code::FailedPrecondition,
+        | AppRecordError::TooManyNames => CallErrorKind::Precondition,
     };
-    Status::new(code, error.to_string())
+    CallError::new(kind, error.to_string())
 }
 
 fn parse_name(text: &str) -> Result<AppRecordName, Status> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use hopmesh::engine::{CallError, Driver};
 use overlay::{CommandError, Dependants, InviteView, Node, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
@@ -32,33 +33,34 @@ impl ControlThread {
         }
 
         let with_added = request.with_added;
-        let to_check = selectors.clone();
         let checked = self.run(move |driver| {
+            let (gone, selectors) = split_gone(driver, selectors);
             let node = &driver.node;
-            let targets = select(node, &to_check, with_added, clock::now()).map_err(status)?;
+            let targets = select(node, &selectors, with_added, clock::now()).map_err(status)?;
             let replies = Vec::from_iter(targets.iter().map(|it| describe(node, it, &[])));
             let has_admin = has_admin(node, &targets);
-            Ok((targets, replies, has_admin, node.users().needs_admin()))
+            let needs_admin = node.users().needs_admin();
+            Ok((gone, selectors, targets, replies, has_admin, needs_admin))
         });
-        let (targets, preview, has_admin, needs_admin) = checked.await?;
+        let (gone, selectors, targets, preview, has_admin, needs_admin) = checked.await?;
         if request.is_dry_run {
-            return Ok(preview);
+            return Ok([preview, gone].concat());
         }
 
-        if needs_admin {
-            return self
-                .revoke_own(targets, preview, request.keep_invites)
-                .await;
-        }
+        self.note_change(false);
         if has_admin {
             self.catch_up().await?;
         }
-        self.change(move |node, now| {
-            // Entries may have arrived since the first check.
-            let targets = select(node, &selectors, with_added, now)?;
-            revoke(node, targets, request.keep_invites, now)
-        })
-        .await
+        let keeps_invites = request.keep_invites;
+        let revoked = if needs_admin {
+            self.revoke_own(targets, preview, keeps_invites).await?
+        } else {
+            let revoked = self.run(move |driver| {
+                revoke_here(driver, &selectors, with_added, keeps_invites).map_err(status)
+            });
+            revoked.await?
+        };
+        Ok([revoked, gone].concat())
     }
 
     /// The same on a user's machine, which asks an admin for each of the user's devices.
@@ -91,11 +93,87 @@ impl ControlThread {
         match prepared.await? {
             Some(request) => self.request(request).await.map(drop),
             None => {
-                let removed = self.change(move |node, now| remove_guest(node, &selector, now));
-                removed.await.map(drop)
+                let removed =
+                    self.run(move |driver| remove_own_guest(driver, &selector).map_err(status));
+                removed.await
             }
         }
     }
+}
+
+/// Describes the machines that were removed before, and returns the other selectors.
+fn split_gone(driver: &Driver, selectors: Vec<String>) -> (Vec<api::RevokeReply>, Vec<String>) {
+    let node = &driver.node;
+    let (mut gone, mut others) = (vec![], vec![]);
+    for selector in selectors {
+        let is_unknown = !node.naming().is_guest(&selector)
+            && matches!(
+                select_node(node, &selector, clock::now()),
+                Err(CommandError::NoSuchNode(_))
+            );
+        let former = is_unknown.then(|| node.select_gone(&selector)).flatten();
+        let (name, id) = match former {
+            Some(former) => (former.name.to_string(), former.node.to_string()),
+            None if is_unknown && is_removed_guest(driver, &selector) => (selector, String::new()),
+            None => {
+                others.push(selector);
+                continue;
+            }
+        };
+        gone.push(api::RevokeReply {
+            node: name,
+            id,
+            keeps_key: true,
+            was_removed: true,
+            ..<_>::default()
+        });
+    }
+    (gone, others)
+}
+
+/// Whether this machine or an admin has removed a guest with the name in this selector.
+pub(super) fn is_removed_guest(driver: &Driver, selector: &str) -> bool {
+    let name = selector.split(['.', '@']).next().unwrap_or_default();
+    let name = name.to_ascii_lowercase();
+    let mut by_admins = driver.node.ledger().removed_guests();
+    by_admins.any(|it| it.name.as_str() == name) || driver.has_completed(&format!("guest {name}"))
+}
+
+/// Revokes machines with this node's own authority. A member's own guests go last: their removal is
+/// no entry of the ledger, so it can neither fail nor be taken back.
+fn revoke_here(
+    driver: &mut Driver,
+    selectors: &[String],
+    with_added: bool,
+    keeps_invites: bool,
+) -> Result<Vec<api::RevokeReply>, CallError> {
+    // Entries may have arrived since the first check.
+    let now = clock::now();
+    let is_admin = driver.node.claims().roles.admin;
+    let (own_guests, others): (Vec<_>, Vec<_>) = select(&driver.node, selectors, with_added, now)?
+        .into_iter()
+        .partition(|target| !is_admin && matches!(target, Target::Guest(_)));
+
+    let revoked = driver.transact(|driver| {
+        let revoked = revoke(&mut driver.node, others, keeps_invites, now)?;
+        driver.node.use_lent_root_key(now);
+        Ok(revoked)
+    })?;
+
+    let mut removed = vec![];
+    for guest in own_guests {
+        remove_own_guest(driver, &guest.selector())?;
+        removed.push(describe(&driver.node, &guest, &[]));
+    }
+    Ok([removed, revoked].concat())
+}
+
+/// A host closes the tunnel of its own guest, so no other machine has to enforce that.
+fn remove_own_guest(driver: &mut Driver, selector: &str) -> Result<(), CallError> {
+    let removed =
+        driver.transact(|it| Ok(it.node.naming_mut().revoke_guest(selector, clock::now())?))?;
+    driver.note_completed(format!("guest {}", removed.guest.name));
+    Ok(())
 }
 
 impl Target {
@@ -196,7 +274,10 @@ fn revoke(
         let selector = target.selector();
         let is_gone = matches!(&target, Target::Node(it, ..) if node.is_gone(&it.node));
         let warnings = match &target {
-            Target::Guest(_) => remove_guest(node, &selector, now)?.1,
+            Target::Guest(_) => {
+                node.naming_mut().revoke_guest(&selector, now)?;
+                node.upgrade_warnings()
+            }
             Target::Node(..) if is_gone => vec![],
             Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
         };
@@ -228,22 +309,6 @@ fn mark_cancelled(replies: &mut [api::RevokeReply]) -> BTreeSet<String> {
         ids.extend(reply.cancelled_invites.iter().map(|it| it.id.clone()));
     }
     ids
-}
-
-/// Removes a guest of any node. Returns it with the warnings about machines that would ignore that.
-fn remove_guest(
-    node: &mut Node,
-    selector: &str,
-    now: Instant,
-) -> Result<(ZoneGuest, Vec<Warning>), CommandError> {
-    let guest = node.naming_mut().revoke_guest(selector, now)?.guest;
-    // A host closes the tunnel of its own guest, so no other machine has to enforce that.
-    let warnings = if guest.host == node.claims().node {
-        vec![]
-    } else {
-        node.upgrade_warnings()
-    };
-    Ok((guest, warnings))
 }
 
 /// The IDs of the invites that are open.

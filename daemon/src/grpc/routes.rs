@@ -2,7 +2,7 @@
 
 use hopmesh::engine::Network;
 use ipnet::IpNet;
-use overlay::{RouteState, RouteView, RouterView, Selected};
+use overlay::{Node, RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};
 use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
@@ -17,8 +17,15 @@ impl api::routes_server::Routes for ControlThread {
         &self,
         call: Request<api::AdvertiseRouteRequest>,
     ) -> Reply<api::AdvertiseRouteReply> {
-        let offer = parse_offer(&call.into_inner())?;
+        let request = call.into_inner();
+        let offer = parse_offer(&request)?;
         let advertised = self.run(move |driver| {
+            if request.must_be_new && driver.node.naming().advertises(&offer.prefix) {
+                return Err(Status::already_exists(format!(
+                    "this machine already advertises {}: to change the route, remove it first",
+                    offer.prefix
+                )));
+            }
             if !offer.is_masqueraded && matches!(driver.network(), Network::Stack(_)) {
                 return Err(Status::failed_precondition(
                     "with --userspace, a router forwards from its own address: leave out \
@@ -26,7 +33,7 @@ impl api::routes_server::Routes for ControlThread {
                 ));
             }
             driver
-                .with_host(|host, node, directory| host.advertise(offer, node, directory))
+                .change_offers(|host, node, directory| host.advertise(offer, node, directory))
                 .map_err(status)?;
             let own = driver.node.claims();
             let is_approved = own.prefixes.contains(&offer.prefix);
@@ -44,12 +51,15 @@ impl api::routes_server::Routes for ControlThread {
         call: Request<api::WithdrawRouteRequest>,
     ) -> Reply<api::WithdrawRouteReply> {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
-        self.run(move |driver| {
+        let withdrawn = self.run(move |driver| {
             driver
-                .with_host(|host, node, directory| host.offers.withdraw(prefix, node, directory))
+                .change_offers(|host, node, directory| {
+                    host.offers.withdraw(prefix, node, directory)
+                })
                 .map_err(status)
-        })
-        .await?;
+        });
+        self.remove_once(format!("route {prefix}"), withdrawn)
+            .await?;
         Ok(Response::new(api::WithdrawRouteReply {}))
     }
 
@@ -75,9 +85,12 @@ impl api::routes_server::Routes for ControlThread {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let (Selected { name, node }, warnings) = self
-            .decide(move |node, now| node.reject_route(&router, prefix, now))
-            .await?;
+        let selected = self.run(move |driver| driver.node.select(&router).map_err(status));
+        let Selected { name, node } = selected.await?;
+
+        let rejected = self.decide(move |it, now| it.reject_route(&node.to_string(), prefix, now));
+        let rejected = self.remove_once(format!("router {node} {prefix}"), rejected);
+        let warnings = rejected.await?.map(|(_, it)| it).unwrap_or_default();
         Ok(Response::new(api::RejectRouteReply {
             node: name.to_string(),
             id: node.to_string(),
@@ -104,9 +117,11 @@ impl api::routes_server::Routes for ControlThread {
     }
 
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
-        let routes = self
-            .run(|driver| Ok(driver.node.naming().routes().iter().map(route).collect()))
-            .await?;
+        let routes = self.run(|driver| {
+            let views = driver.node.naming().routes();
+            Ok(views.iter().map(|it| route(it, &driver.node)).collect())
+        });
+        let routes = routes.await?;
         Ok(Response::new(api::ListRoutesReply { routes }))
     }
 }
@@ -140,7 +155,7 @@ fn parse_prefix(text: &str) -> Result<IpNet, Status> {
     })
 }
 
-fn route(view: &RouteView) -> api::Route {
+fn route(view: &RouteView, node: &Node) -> api::Route {
     let (state, via, reason) = match &view.state {
         RouteState::Active(node) => {
             let router = view.routers.iter().find(|router| router.node == *node);
@@ -167,6 +182,7 @@ fn route(view: &RouteView) -> api::Route {
         via: via.unwrap_or_default(),
         reason: reason.unwrap_or_default(),
         routers: view.routers.iter().map(router).collect(),
+        is_denied: state == api::RouteState::Active && node.access().denies_subnet(&view.prefix),
     }
 }
 
@@ -204,6 +220,7 @@ mod tests {
                 prefix: prefix.to_owned(),
                 behind,
                 no_snat: true,
+                must_be_new: false,
             })
         };
         let prefix = "10.50.1.0/24";

@@ -11,15 +11,17 @@ mod zone;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use hopmesh::engine::{Driver, ZoneWatch};
+use hopmesh::engine::{Driver, Services, ZoneWatch};
+use overlay::state::StateFile;
 use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
+use platform::clock;
 use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::Name;
 use wire::record::SHARED_NODES_MAX;
 use wire::service::{Protocol, Version};
 
-use self::zone::Query;
+use self::zone::{LocalFacts, Query};
 use super::convert::{invalid, notice, notices, parse_node, status, texts};
 use super::{Replies, Reply, certificates};
 use crate::control_thread::ControlThread;
@@ -34,15 +36,25 @@ const TTL_S_DEFAULT: u32 = 60;
 #[tonic::async_trait]
 impl api::services_server::Services for ControlThread {
     async fn publish(&self, call: Request<api::PublishRequest>) -> Reply<api::PublishReply> {
-        let server_uid = call.get_ref().server_uid;
+        let api::PublishRequest {
+            server_uid,
+            must_be_new,
+            ..
+        } = *call.get_ref();
         let (definition, nodes) = parse_publish(call.into_inner())?;
         // Another node may own the name.
         self.zone_with(&definition.name).await?;
 
         let name = definition.name.clone();
-        let mut reply = self
-            .run(move |driver| publish(driver, definition, &nodes, server_uid))
-            .await?;
+        let published = self.run(move |driver| {
+            if must_be_new {
+                must_not_exist(driver, &definition)?;
+            }
+            let reply = publish(driver, definition.clone(), &nodes, server_uid)?;
+            Ok((reply, driver.services.target_warning(&definition)))
+        });
+        let (mut reply, target_warning) = published.await?;
+        reply.warning_details.extend(notices(&target_warning.await));
 
         // The next job runs after the host has redirected the port, so the caller can connect at
         // once.
@@ -56,39 +68,46 @@ impl api::services_server::Services for ControlThread {
         {
             let pending = notice(&Warning::CertificatePending { cause: error });
             reply.warning_details.insert(0, pending);
-            reply.warning = joined(&reply.warning_details);
         }
+        reply.warning = joined(&reply.warning_details);
         Ok(Response::new(reply))
     }
 
     async fn unpublish(&self, call: Request<api::UnpublishRequest>) -> Reply<api::UnpublishReply> {
         let (name, version) = parse_unpublish(&call.into_inner())?;
-        let reply = self.run(move |driver| {
-            let withdrawn = driver
-                .services
-                .unpublish(&mut driver.node, &name, version.as_ref())
-                .map_err(status)?;
-            driver.save().map_err(status)?;
-            Ok(api::UnpublishReply {
-                name: name.to_string(),
-                withdrawn: u32::try_from(withdrawn.versions).unwrap_or(u32::MAX),
-                is_configured: withdrawn.is_configured,
-            })
+        let text = name.to_string();
+        let description = format!("service {name} {}", texts(&version).concat());
+        let withdrawn = self.transact(move |driver| {
+            let services = &mut driver.services;
+            services.unpublish(&mut driver.node, &name, version.as_ref())
         });
-        reply.await.map(Response::new)
+
+        let withdrawn = self.remove_once(description, withdrawn).await?;
+        let versions = withdrawn.map_or(0, |it| it.versions);
+        Ok(Response::new(api::UnpublishReply {
+            name: text,
+            withdrawn: u32::try_from(versions).unwrap_or(u32::MAX),
+            is_configured: withdrawn.is_some_and(|it| it.is_configured),
+        }))
     }
 
     async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
-            let targets = driver
-                .services
-                .proxy()
-                .views()
-                .map(|it| ((it.name, it.version), it.target));
-            Ok(zone::services(
-                &driver.node.naming().zone(),
-                &targets.collect(),
-            ))
+            let zone = driver.node.naming().zone();
+            let targets = driver.services.proxy().views();
+            let publishers = zone.services.values().flat_map(|it| &it.instances);
+            let publishers = publishers.map(|instance| instance.node).collect();
+            let facts = LocalFacts {
+                targets: targets
+                    .map(|it| ((it.name, it.version), it.target))
+                    .collect(),
+                problems: driver.services.problems(&driver.node),
+                offline: driver
+                    .node
+                    .presence()
+                    .offline_among(&publishers, clock::now()),
+            };
+            Ok(zone::services(&zone, &facts))
         });
         reply.await.map(Response::new)
     }
@@ -142,6 +161,17 @@ async fn complete(
     }
 }
 
+fn must_not_exist(driver: &Driver, new: &PublishedService) -> Result<(), Status> {
+    let mut ours = driver.node.naming().published_services();
+    if ours.any(|it| (&it.name, &it.version) == (&new.name, &new.version)) {
+        return Err(Status::already_exists(format!(
+            "this machine already publishes {}: remove that first, or choose another name",
+            new.name
+        )));
+    }
+    Ok(())
+}
+
 fn publish(
     driver: &mut Driver,
     definition: PublishedService,
@@ -168,18 +198,31 @@ fn publish(
         .zone(driver.node.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
 
-    driver
-        .services
-        .publish(&mut driver.node, definition.clone(), nodes, server_uid)
-        .map_err(status)?;
-    driver.save().map_err(status)?;
+    let published = driver.transact(|driver| {
+        // The services of a guest are not stored.
+        if definition.guest().is_none() {
+            driver.must_have_room(StateFile::Services)?;
+        }
+        let owners = driver.services.owners();
+        let services = &mut driver.services;
+        services.publish(&mut driver.node, definition.clone(), nodes, server_uid)?;
+        if server_uid.is_some() {
+            driver.note_effect((driver.services.owners() != owners).into());
+        }
+        Ok(())
+    });
+    published.map_err(status)?;
 
     let port = if definition.port == 443 {
         String::new()
     } else {
         format!(":{}", definition.port)
     };
-    let warning_details = notices(&driver.services.warning(&definition));
+    let warnings = [
+        driver.services.warning(&definition),
+        Services::restart_warning(&definition, &driver.settings().service),
+    ];
+    let warning_details = notices(warnings.iter().flatten());
     let in_zone = || format!("https://{dns_name}{port}");
     let proxy = driver.services.proxy();
     let in_own_domain = proxy.url_in_own_domain(&definition.name);
@@ -195,7 +238,7 @@ fn publish(
         to: definition.target.as_ref().map(ToString::to_string),
         dns_name,
         port: definition.port.into(),
-        warning: joined(&warning_details),
+        warning: None,
         warning_details,
         proxy_protocol: definition.sends_proxy_header,
         server_uid,

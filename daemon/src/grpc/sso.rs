@@ -52,8 +52,16 @@ impl api::sso_server::Sso for ControlThread {
             let present = present.await?.filter(is_same_client);
             provider.client_secret = present.and_then(|it| it.client_secret.clone());
         }
-        self.change_sso(move |logins, now| logins.set_provider(Some(&provider), now))
-            .await
+        let changed = self.change(move |node, now| {
+            let present = settings(node, &[]).provider.unwrap_or_default();
+            if request.seen.is_some_and(|seen| seen != present) {
+                return Err(CommandError::PolicyChanged);
+            }
+            node.logins_mut().set_provider(Some(&provider), now)?;
+            let warnings = node.upgrade_warnings();
+            Ok(settings(node, &warnings))
+        });
+        changed.await.map(Response::new)
     }
 
     async fn remove_provider(
@@ -95,8 +103,12 @@ impl api::sso_server::Sso for ControlThread {
         call: Request<api::RemoveWorkloadRequest>,
     ) -> Reply<api::SsoSettings> {
         let name: Name = call.get_ref().name.parse().map_err(invalid)?;
-        self.change_sso(move |logins, now| logins.set_workload(&name, None, now))
-            .await
+        let description = format!("workload {name}");
+        let removed = self.change_sso(move |logins, now| logins.set_workload(&name, None, now));
+        match self.remove_once(description, removed).await? {
+            Some(reply) => Ok(reply),
+            None => self.get(Request::new(api::GetSsoRequest {})).await,
+        }
     }
 
     async fn confirm(
@@ -116,6 +128,7 @@ impl api::sso_server::Sso for ControlThread {
         if let Some(request) = confirmed.await? {
             self.request(request).await?;
         }
+        self.note_change(true);
         Ok(Response::new(api::ConfirmLoginReply {}))
     }
 

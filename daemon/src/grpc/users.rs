@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, Granted, Sso, UserCommands, UserOutcome, UserView};
+use overlay::{CommandError, Granted, Node, Sso, UserCommands, UserOutcome, UserView};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::Name;
@@ -10,6 +10,7 @@ use wire::user::UserRequest;
 
 use super::Reply;
 use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts};
+use super::membership::{invite_reply, parse_invite};
 use crate::control_thread::ControlThread;
 
 /// The highest limit for the devices of a user. Each device may have an invite on an admin.
@@ -27,8 +28,43 @@ impl api::users_server::Users for ControlThread {
         let request = call.into_inner();
         let groups = parse_name_set(&request.groups)?;
         let limit = request.limit.map(parse_limit).transpose()?;
+        let name: Name = request.name.parse().map_err(invalid)?;
+        let terms = request.invite_expires_s.map(|expires_s| {
+            parse_invite(api::InviteRequest {
+                expires_s,
+                user: Some(request.name),
+                ..<_>::default()
+            })
+        });
+        let terms = terms.transpose()?;
+
+        let added = self.run(move |driver| {
+            let is_new = driver.node.ledger().user(&name).is_none();
+            let add = |node: &mut Node| node.users_mut().add(&name, groups, limit, clock::now());
+            let Some(terms) = terms.filter(|_| is_new) else {
+                let added = driver.transact(|driver| Ok(add(&mut driver.node)?));
+                return added.map(user_reply).map_err(status);
+            };
+
+            let (outcome, invite) = driver.invite_after(&terms, add).map_err(status)?;
+            Ok(api::UserReply {
+                invite: Some(invite_reply(driver, &invite, Some(&name))),
+                ..user_reply(outcome)
+            })
+        });
+        added.await.map(Response::new)
+    }
+
+    async fn edit(&self, call: Request<api::EditUserRequest>) -> Reply<api::UserReply> {
+        let request = call.into_inner();
+        let add = parse_name_set(&request.add_groups)?;
+        let remove = parse_name_set(&request.remove_groups)?;
+        let limit = request.limit.map(parse_limit).transpose()?;
+        if let Some(group) = add.iter().find(|group| remove.contains(group)) {
+            return Err(invalid(format!("{group} cannot be both added and removed")));
+        }
         self.change_user(&request.name, move |users, name, now| {
-            users.add(name, groups, limit, now)
+            users.edit(name, &add, &remove, limit, now)
         })
         .await
     }
@@ -58,15 +94,22 @@ impl api::users_server::Users for ControlThread {
         let request = call.into_inner();
         let name: Name = request.name.parse().map_err(invalid)?;
         let checked = self.run(move |driver| {
+            let ledger = driver.node.ledger();
+            if ledger.user(&name).is_none() && ledger.has_had_user(&name) {
+                return Ok(None);
+            }
             let view = driver.node.users().view_removable(&name, clock::now());
             let view = view.map_err(status)?;
             let has_admin = view
                 .machines
                 .iter()
                 .any(|it| driver.node.is_admin(&it.node));
-            Ok((view, has_admin))
+            Ok(Some((view, has_admin)))
         });
-        let (view, has_admin) = checked.await?;
+        let Some((view, has_admin)) = checked.await? else {
+            self.note_change(false);
+            return Ok(Response::new(api::UserReply::default()));
+        };
         if request.is_dry_run {
             return Ok(Response::new(api::UserReply {
                 user: Some(user(view)),
@@ -158,17 +201,24 @@ impl ControlThread {
         let outcome = self
             .change(move |node, now| command(&mut node.users_mut(), &name, now))
             .await?;
-        Ok(Response::new(api::UserReply {
-            user: Some(user(outcome.user)),
-            is_changed: outcome.is_changed,
-            warnings: texts(&outcome.warnings),
-            warning_details: notices(&outcome.warnings),
-        }))
+        Ok(Response::new(user_reply(outcome)))
     }
 
     /// Sends a user's request to an admin or a host, and waits for the answer.
     pub(super) async fn request(&self, request: UserRequest) -> Result<Granted, Status> {
-        self.wait(|driver| driver.ask(request)).await
+        let granted = self.wait(|driver| driver.ask(request)).await?;
+        self.note_change(true);
+        Ok(granted)
+    }
+}
+
+fn user_reply(outcome: UserOutcome) -> api::UserReply {
+    api::UserReply {
+        user: Some(user(outcome.user)),
+        is_changed: outcome.is_changed,
+        warnings: texts(&outcome.warnings),
+        warning_details: notices(&outcome.warnings),
+        invite: None,
     }
 }
 

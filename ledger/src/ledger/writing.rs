@@ -38,14 +38,7 @@ impl Ledger {
         let bytes = cbor::encode(statement);
         let count = bytes.len().div_ceil(PART_LENGTH_MAX);
         let signer = NodeId(key.verifying_key().to_bytes());
-        if count > PARTS_MAX {
-            return Err(WriteError::TooLong);
-        }
-        let needed = (2 * count + self.graph().heads().len()) * ENTRY_LENGTH_MAX
-            + reserve_beyond(statement.decision.kind());
-        if signer != self.scope().root_id() && self.room_of(&signer) < needed {
-            return Err(WriteError::Full);
-        }
+        self.check_room(statement, &signer)?;
 
         // A member has no room for further entries, and its own need no complete past.
         if self.may_vouch(&signer) {
@@ -58,6 +51,23 @@ impl Ledger {
         }
         self.settle();
         Ok(parents[0])
+    }
+
+    /// Checks that [`Ledger::write`] would accept a statement of this signer.
+    ///
+    /// # Errors
+    /// [`WriteError`].
+    pub fn check_room(&self, statement: &Statement, signer: &NodeId) -> Result<(), WriteError> {
+        let count = cbor::encode(statement).len().div_ceil(PART_LENGTH_MAX);
+        if count > PARTS_MAX {
+            return Err(WriteError::TooLong);
+        }
+        let needed = (2 * count + self.graph().heads().len()) * ENTRY_LENGTH_MAX
+            + reserve_beyond(statement.decision.kind());
+        if *signer != self.scope().root_id() && self.room_of(signer) < needed {
+            return Err(WriteError::Full);
+        }
+        Ok(())
     }
 
     /// Signs an entry without a statement, which shows that the signer has seen all others.

@@ -2,7 +2,9 @@
 
 mod add_ons;
 mod api;
+mod changes;
 mod doctor;
+mod evidence;
 mod hints;
 mod live;
 mod reference;

@@ -122,8 +122,8 @@ fn carries_on(fault: &Fault) {
     );
     let published_services = said(&a, &disk, &["services"]).to_string();
     assert!(
-        published_services.contains("web"),
-        "the service must be saved once the disk is writable: {published_services}"
+        !published_services.contains("web"),
+        "a refused service must not appear later: {published_services}"
     );
 }
 

@@ -1,3 +1,4 @@
 //! The access policy.
 
+mod admins;
 mod traffic;

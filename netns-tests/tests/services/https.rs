@@ -47,8 +47,9 @@ fn assert_each_service_needs_its_rule(admin: &Machine, desktop: &Desktop<'_>) {
         let file = admin.folder().join("access.toml");
         let rules = format!("default = 'deny'\n[[allow]]\nfrom = 'node:c'\nto = [{services}]\n");
         std::fs::write(&file, rules).expect("the test's folder must be writable");
-        admin.json(&["policy", "set", &file.to_string_lossy(), "--yes"]);
+        admin.json(&["policy", "set", &file.to_string_lossy(), "--yes"])
     };
+    let can = |service| admin.hopmesh(&["can", "c", service]).code == Some(0);
     let stream = desktop.start(&["curl", "-sSN", &format!("{APP}/stream")]);
     await_output(&stream, "first event");
 
@@ -58,8 +59,10 @@ fn assert_each_service_needs_its_rule(admin: &Machine, desktop: &Desktop<'_>) {
     });
     assert_ne!(stream.done(DEADLINE).code, Some(0));
     let _ = desktop.curl("https://wiki.home.internal").ok();
+    assert_eq!(["wiki", "app"].map(can), [true, false]);
 
-    allow("'service:wiki', 'service:app'");
+    let preview = allow("'service:wiki', 'service:app'");
+    assert_eq!(preview["changes"][0]["ports"], "service:app", "{preview}");
     wait_until("app is open", DEADLINE, || {
         (desktop.curl(APP).code == Some(0)).then_some(())
     });

@@ -317,6 +317,13 @@ pub(super) fn admit(
         ));
     }
 
+    if tables.routes.exit.of(packet.source) == Some(session.peer)
+        && !peer.shared.has_internet_packet.load(Relaxed)
+        && tables.routes.is_outside(packet.source)
+    {
+        peer.shared.has_internet_packet.store(true, Relaxed);
+    }
+
     peer.shared.count_received(range.len());
     Inbound::Packet(
         Opened {

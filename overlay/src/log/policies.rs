@@ -23,7 +23,8 @@ const DNS_VALUES_LENGTH_MAX: usize = 200;
 /// One action for each file that a version changes.
 pub(super) fn actions(id: ChunkId, comparer: &mut Comparer<'_>) -> Vec<Action> {
     let changed_policy = || Verb::ChangedPolicy.of_network().with("version", short(id));
-    let changes = comparer.changed_files(&id).unwrap_or_default();
+    let mut changes = comparer.changed_files(&id).unwrap_or_default();
+    changes.retain(|name, _| !files::is_conflict(name));
     if !(1..=FILE_EVENTS_MAX).contains(&changes.len()) {
         return vec![changed_policy()];
     }
@@ -47,7 +48,7 @@ pub(super) fn short(id: ChunkId) -> String {
 /// The action that gives a file other than a document this text.
 fn setting(name: &str, text: &str) -> Action {
     if let Some(guest) = files::guest_of(name) {
-        let tags: Vec<&str> = text.lines().take(wire::credential::TAGS_MAX).collect();
+        let tags: Vec<&str> = text.lines().take(crate::limits::MACHINE_TAGS_MAX).collect();
         return if tags.is_empty() {
             Verb::Untagged.of(guest)
         } else {

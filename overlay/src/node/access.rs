@@ -34,11 +34,10 @@ use crate::members::Members;
 use crate::random::Random;
 use enforcement::Enforcement;
 use inbound::InboundState;
-use ledger::Ledger;
 use policy::dns::Entries;
 use policy::files::{self, RULES};
 use policy::limits::FLOW_AGE_INTERVAL;
-use policy::{Comparer, Document, Filter, History, Inventory, RegoResults, Table};
+use policy::{Document, Filter, History, Inventory, RegoResults, Table};
 use problem::{Limit, Problem};
 use registry::Zone;
 use rego::RegoCache;
@@ -46,11 +45,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
-use wire::EntryId;
 use wire::policy::PolicyFiles;
 use wire::policy::PolicyVersion;
-use wire::record::PolicyReport;
-use wire::{NodeId, Revision};
+use wire::record::{PolicyReport, REPORTED_VERSIONS_MAX};
+use wire::{ChunkId, NodeId, Revision};
 
 /// The commands and inputs for the access policy and the inbound filter, from [`Node::access_mut`].
 pub struct AccessCommands<'a> {
@@ -73,7 +71,7 @@ pub struct PolicyView {
     /// The files that apply. `None` if the node is waiting for them and denies everything.
     pub files: Option<Arc<PolicyFiles>>,
     /// The files that admins have signed: `files` without this node's holds. Every change starts
-    /// from these, because a hold is local, and hides later rules.
+    /// from these, because a hold is local.
     pub signed: Option<Arc<PolicyFiles>>,
     /// The rules in `files`.
     pub document: Arc<Document>,
@@ -211,7 +209,7 @@ impl Access {
 
         let ledger = &members.ledger;
         let history = Arc::new(History::new(ledger.verdict().versions.clone()));
-        let (signed, conflicts) = history.merged(&history.heads());
+        let signed = history.merged(&history.heads());
         self.policy.void = ledger.void_versions().collect();
         self.policy.history = history.clone();
 
@@ -226,32 +224,50 @@ impl Access {
             return false;
         }
 
-        // A hold covers only what its version has changed: a DNS entry must not freeze the rules.
-        // Where that is unknown, it covers more.
-        let changed = changed_by_held(&self.policy, ledger);
-        let is_covered = |name: &str| changed.as_ref().is_none_or(|it| it.contains(name));
-        let held = ledger.held_versions();
-        let with_void = history.with(&self.policy.void);
         let mut files = self.policy.signed.insert(Arc::new(signed)).clone();
-        for version in &held {
-            files = files::intersection(&files, &with_void.files(version), is_covered).into();
-        }
+        let holds = self.apply_holds(&mut files, &ledger.held_versions());
 
         let required = latest.or(self.required.map(|_| 0));
         if std::mem::replace(&mut self.required, required) != required {
             self.resets_from = now;
         }
-        self.needs_table |= !held.is_empty();
-        self.apply(files, &conflicts);
+        self.needs_table |= !holds.is_empty();
+
+        // With a void version in its report, this machine counts as up to date for nobody.
+        self.report.versions = [history.heads(), holds].concat();
+        self.report.versions.truncate(REPORTED_VERSIONS_MAX);
+        self.apply(files);
         true
     }
 
-    fn apply(&mut self, files: Arc<PolicyFiles>, conflicts: &[String]) {
-        let conflict = |file: &String| Problem::PolicyConflict { file: file.clone() };
-        self.file_problems = conflicts.iter().map(conflict).collect();
+    /// Removes the access that these void versions have taken away. Returns those that remove any.
+    fn apply_holds(&self, files: &mut Arc<PolicyFiles>, held: &[PolicyVersion]) -> Vec<ChunkId> {
+        let history = &self.policy.history;
+        let all = history.with(&self.policy.void);
+
+        let mut effective = vec![];
+        for version in held {
+            // If its base is unknown, a hold removes all that its version does not allow.
+            let base = history.before_void(version, &all);
+            let base = base.as_ref().unwrap_or(files);
+            let remaining = files::without_removed(files, base, &all.files(version));
+            if remaining != **files {
+                *files = remaining.into();
+                effective.push(version.id);
+            }
+        }
+        effective
+    }
+
+    fn apply(&mut self, files: Arc<PolicyFiles>) {
+        let conflict = |(file, edits): (&str, &str)| Problem::PolicyConflict {
+            file: file.to_owned(),
+            edits: edits.to_owned(),
+        };
+        let signed = self.policy.signed.as_deref().unwrap_or(&files);
+        self.file_problems = files::conflicts(signed).map(conflict).collect();
         let document = Document::parse(files::rules(&files));
         self.report.is_closed = document.is_err();
-        self.report.versions = self.policy.history.heads();
         self.policy.document = Arc::new(document.unwrap_or_else(|error| {
             self.file_problems.push(Problem::PolicyUnreadable {
                 file: RULES.to_owned(),
@@ -385,17 +401,4 @@ impl Access {
             (Limit::RegoGrants, self.rego.wanted_grants, REGO_PAIRS_MAX),
         ]
     }
-}
-
-/// The names of the files that the held versions may have changed. `None` if these versions are too
-/// many or too large to find out.
-fn changed_by_held(policy: &PolicyView, ledger: &Ledger) -> Option<BTreeSet<String>> {
-    let mut comparer = Comparer::new(&policy.history, &policy.void);
-    let is_held = |version: &&PolicyVersion| ledger.is_held(&EntryId(version.id.0));
-
-    let mut names = BTreeSet::new();
-    for version in policy.void.iter().filter(is_held) {
-        names.extend(comparer.possibly_changed_files(&version.id)?.into_keys());
-    }
-    Some(names)
 }

@@ -12,7 +12,8 @@ use problem::Warning;
 use std::net::IpAddr;
 use std::time::Instant;
 use wire::NodeId;
-use wire::credential::{PREFIXES_MAX, is_routable};
+use wire::credential::is_routable;
+use wire::record::SUBNETS_MAX;
 use wire::{Claims, Name};
 
 /// This machine.
@@ -142,6 +143,10 @@ impl Node {
         name: Name,
         now: Instant,
     ) -> Result<Selected, CommandError> {
+        // No admin serves a machine of a suspended user.
+        if self.users().needs_admin() {
+            self.users().must_be_active()?;
+        }
         self.command(
             |membership, context| membership.rename(selector, name, context, now),
             now,
@@ -215,14 +220,15 @@ impl Node {
         self.membership.must_be_admin()?;
         self.check_prefix(prefix)?;
         let claims = self.membership.select_claims(selector, &self.naming)?;
-        if !claims.prefixes.contains(&prefix) && claims.prefixes.len() >= PREFIXES_MAX {
+        if !claims.prefixes.contains(&prefix) && claims.routed_prefixes().count() >= SUBNETS_MAX {
             return Err(CommandError::TooManyRoutes(claims.name));
         }
         self.naming_mut().reconsider_route(&claims, prefix, now)?;
         self.replace_items(&claims, |_| false, vec![Item::Prefix(prefix)], now)
     }
 
-    /// Revokes the approval of [`Node::approve_route`], or declines a route that waits for it.
+    /// Revokes the approval of [`Node::approve_route`]. An advertised route is also declined, so that
+    /// it does not wait for an admin.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -238,11 +244,9 @@ impl Node {
             .members()
             .granted_items(&claims.node)
             .contains(&Item::Prefix(prefix));
-        if !is_approved && self.naming.is_advertised(&claims.node, &prefix) {
+        if self.naming.is_advertised(&claims.node, &prefix) {
             self.naming_mut().decline_route(&claims, prefix, now)?;
-            return Ok(Selected::from(&claims));
-        }
-        if !is_approved || claims.is_of_network(&prefix) {
+        } else if !is_approved || claims.is_of_network(&prefix) {
             return Err(CommandError::NoSuchRoute(claims.name, prefix));
         }
         self.replace_items(&claims, |item| *item == Item::Prefix(prefix), vec![], now)

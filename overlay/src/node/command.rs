@@ -1,7 +1,9 @@
 //! Arguments and errors of commands, and the shutdown.
 
 use super::Node;
-use crate::limits::{DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, PINGS_MAX};
+use crate::limits::{
+    DELEGATED_LENGTH_MAX, GROUPS_PER_USER_MAX, INVITES_MAX, MACHINE_TAGS_MAX, PINGS_MAX,
+};
 use crate::state::StateFile;
 use ipnet::{IpNet, Ipv4Net};
 use routing::range::AddressError;
@@ -11,7 +13,9 @@ use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::credential::{SERVICES_MAX, TAGS_MAX};
 use wire::invite::{InviteRole, USES_MAX};
+use wire::policy::{COMPRESSED_LENGTH_MAX, FILES_LENGTH_MAX};
 use wire::record::GUESTS_MAX;
+use wire::record::SUBNETS_MAX;
 use wire::user::UserRefusal;
 use wire::{Claims, CredentialError, Name, NodeId, RecoveryError};
 
@@ -103,7 +107,7 @@ pub enum CommandError {
     #[error("{0} cannot be routed, because it overlaps with this network's own addresses, {1}")]
     PrefixOfNetwork(IpNet, IpNet),
     /// The credential has no room for another prefix.
-    #[error("{0} already has the maximum number of routes: remove one first")]
+    #[error("{0} is approved for {SUBNETS_MAX} subnets, which is the most: remove one first")]
     TooManyRoutes(Name),
     /// The route to reject is not approved.
     #[error("{0} is not approved as a router for {1}")]
@@ -167,8 +171,15 @@ pub enum CommandError {
     #[error("{PINGS_MAX} pings are already in progress: wait until they finish")]
     TooManyPings,
     /// The policy does not fit into its entries.
-    #[error("the policy is too long: combine rules with tags, or shorten the comments")]
+    #[error(
+        "the policy is too long, because with the DNS entries it can have {FILES_LENGTH_MAX} bytes, \
+         and {COMPRESSED_LENGTH_MAX} after compression: combine rules with tags, or shorten the \
+         comments"
+    )]
     PolicyTooLong,
+    /// Another version has arrived since the change was previewed.
+    #[error("the policy has changed meanwhile, so nothing was signed")]
+    PolicyChanged,
     /// This node does not have the policy.
     #[error("this machine has not received the access policy yet")]
     PolicyMissing,
@@ -191,8 +202,13 @@ pub enum CommandError {
     )]
     RenamedRecently(u64),
     /// More tags than a credential can hold.
-    #[error("a machine can have at most {TAGS_MAX} tags")]
+    #[error("a machine can have at most {MACHINE_TAGS_MAX} tags")]
     TooManyTags,
+    /// An invite would give too many tags.
+    #[error(
+        "an invite can give at most {TAGS_MAX} tags: add the others after the machine has joined"
+    )]
+    TooManyTagsInInvite,
     /// The network is a private one.
     #[error("this network is private")]
     NotOpen,
@@ -208,9 +224,6 @@ pub enum CommandError {
     /// An admin must not disappear.
     #[error("an ephemeral machine cannot be an admin")]
     EphemeralAdmin,
-    /// There is nothing to approve about this machine.
-    #[error("{0} does not wait for an approval")]
-    NotWaiting(Name),
     /// No entry that the command applies to has this id.
     #[error("no void or overruled decision has the ID {0:?}")]
     NoSuchEntry(String),
@@ -313,6 +326,9 @@ pub enum CommandError {
     /// No admin has answered a user's request in time.
     #[error("no admin has answered")]
     NoAdminAnswers,
+    /// A request would need an admin, and all are known to be off.
+    #[error("this needs an admin's machine, and none is online")]
+    NoAdminOnline,
     /// This host has not answered a user's request in time.
     #[error("{0} has not answered")]
     HostSilent(Name),

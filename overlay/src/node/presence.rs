@@ -79,6 +79,18 @@ impl PresenceCommands<'_> {
 }
 
 impl PresenceQueries<'_> {
+    /// Those of these members that are known to be offline.
+    #[must_use]
+    pub fn offline_among(self, members: &BTreeSet<NodeId>, now: Instant) -> BTreeSet<NodeId> {
+        let presence = self.presence_of(members.iter().copied(), now);
+        let is_offline = |node: &NodeId| {
+            let claims = self.node.members().credentials(node);
+            let known = claims.and_then(|claims| presence.get(&claims.ipv6()));
+            known.is_some_and(|it| it.is_online == Some(false))
+        };
+        members.iter().copied().filter(is_offline).collect()
+    }
+
     /// The presence of these members and of all guests, by their IPv6 mesh addresses.
     #[must_use]
     pub fn presence_of(

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use problem::Warning;
-use wire::{Name, NodeId};
+use wire::{Claims, Name, NodeId};
 
 use super::{CommandError, Node, Selected};
 
@@ -37,15 +37,7 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn promote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        self.must_have_root_key()?;
-        let claims = self.membership.select_claims(selector, &self.naming)?;
-        if claims.roles.is_ephemeral {
-            return Err(CommandError::EphemeralAdmin);
-        }
-        if claims.roles.is_provisional {
-            return Err(CommandError::Unconfirmed(claims.name));
-        }
-
+        let claims = self.select_promotable(selector)?;
         let mut change = RoleChange::new(Selected::from(&claims), !claims.roles.admin);
         if change.is_changed {
             self.command(
@@ -63,11 +55,7 @@ impl Node {
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
     pub fn demote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
-        self.must_have_root_key()?;
-        let claims = self.membership.select_claims(selector, &self.naming)?;
-        if self.presence().holds_root_key(&claims.node) {
-            return Err(CommandError::HoldsRootKey(claims.name));
-        }
+        let claims = self.select_demotable(selector)?;
         if !claims.roles.admin {
             return Ok(RoleChange::new(Selected::from(&claims), false));
         }
@@ -79,6 +67,32 @@ impl Node {
             now,
         )?;
         Ok(change)
+    }
+
+    /// Finds a node, and makes every check of [`Node::promote`].
+    pub(super) fn select_promotable(&self, selector: &str) -> Result<Claims, CommandError> {
+        self.must_have_root_key()?;
+        let claims = self.membership.select_claims(selector, &self.naming)?;
+        if claims.roles.is_public() {
+            return Err(CommandError::Public(claims.name));
+        }
+        if claims.roles.is_ephemeral {
+            return Err(CommandError::EphemeralAdmin);
+        }
+        if claims.roles.is_provisional {
+            return Err(CommandError::Unconfirmed(claims.name));
+        }
+        Ok(claims)
+    }
+
+    /// Finds a node, and makes every check of [`Node::demote`].
+    pub(super) fn select_demotable(&self, selector: &str) -> Result<Claims, CommandError> {
+        self.must_have_root_key()?;
+        let claims = self.membership.select_claims(selector, &self.naming)?;
+        if self.presence().holds_root_key(&claims.node) {
+            return Err(CommandError::HoldsRootKey(claims.name));
+        }
+        Ok(claims)
     }
 
     /// Finds a node, and makes every check of [`Node::revoke`]. Changes nothing. It also finds a
@@ -95,6 +109,12 @@ impl Node {
             }
             selected => selected.map_err(|error| self.with_root_key_holder(error)),
         }
+    }
+
+    /// Finds a former member, about which nothing is left to revoke.
+    #[must_use]
+    pub fn select_gone(&self, selector: &str) -> Option<Selected> {
+        self.membership.select_gone(selector).pop()
     }
 
     /// Whether a node has left or was revoked, and no revocation can add to that.

@@ -64,6 +64,13 @@ impl Node {
         )
     }
 
+    /// Whether this machine has stored the root key, and has erased it.
+    #[must_use]
+    pub fn has_erased_root_key(&self) -> bool {
+        let network = &self.members().network;
+        network.root.is_none() && network.has_root_copy
+    }
+
     /// Keeps the root key in memory until [`Node::return_root_key`], which must follow the next
     /// command.
     ///

@@ -63,7 +63,7 @@ pub(crate) fn remove(network: &str) -> Result<()> {
 }
 
 /// Installs what [`start`] needs below `root`, for the command at `binary` and the daemon beside
-/// it. Returns the paths of the installed files. Starts nothing.
+/// it. Returns the paths of the files that it has changed. Starts nothing.
 ///
 /// # Errors
 /// A sentence with a solution.

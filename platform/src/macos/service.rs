@@ -85,9 +85,7 @@ pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
         effective_uid() == 0,
         "only root can remove the service: run it with sudo"
     );
-    let removed = Launchd::at(root, CHANGE_TIMEOUT).remove_all()?;
-    ensure!(!removed.is_empty(), "the service is not installed");
-    Ok(removed)
+    Launchd::at(root, CHANGE_TIMEOUT).remove_all()
 }
 
 /// The name of the service of a network.

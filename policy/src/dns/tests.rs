@@ -97,8 +97,12 @@ fn the_files_have_a_fixed_format() {
 fn invalid_records_are_refused() {
     let files = with(&["a CNAME b", "b CNAME c", "p A 192.0.2.1"]);
     for (record, error) in [
-        ("a TXT x", DnsError::Alias),
-        ("p CNAME a", DnsError::Alias),
+        ("a TXT x", DnsError::Alias(Value::Cname(name("b")))),
+        ("a CNAME p", DnsError::Alias(Value::Cname(name("b")))),
+        (
+            "p CNAME a",
+            DnsError::Alias(Value::A([192, 0, 2, 1].into())),
+        ),
         ("c CNAME a", DnsError::Loop),
         ("d CNAME d", DnsError::Loop),
         ("d TXT two\nlines", DnsError::Text),
@@ -107,6 +111,13 @@ fn invalid_records_are_refused() {
     ] {
         assert_eq!(add(&files, record), Err(error), "{record}");
     }
+
+    assert_eq!(add(&files, "a CNAME b").unwrap(), files);
+    let replaced = Change::Replace(name("a"), Value::Cname(name("p"))).apply(&files);
+    assert_eq!(
+        replaced.unwrap(),
+        with(&["a CNAME p", "b CNAME c", "p A 192.0.2.1"])
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! pages say.
 
 use super::{can, compile, network};
+use crate::Prospects;
 
 const PAGES: &str = concat!(
     include_str!("../../../docs/guide/policy.md"),
@@ -22,7 +23,12 @@ fn check(heading: &str, machines: &[&str], cases: &[(&str, &str, &str, bool)]) {
             .unwrap(),
         &network(machines),
     );
-    let findings = table.check();
+    let machines = table.inventory.machines.iter();
+    let prospects = Prospects {
+        users: machines.filter_map(|it| it.owner.clone()).collect(),
+        ..Prospects::default()
+    };
+    let findings = table.for_proof(&prospects).check();
     assert!(
         findings.expectations > 0 && findings.failures.is_empty() && findings.warnings.is_empty(),
         "{findings:?}"

@@ -13,13 +13,14 @@ use wire::packet::Packet;
 const SOURCES: &str = "everyone node:a node:b node:c node:d node:none node:* tag:x tag:y tag:z \
     guest:* guest:*@a guest:g@a guest:g@b net:192.168.9.0/24 net:192.168.9.0/25 net:192.168.9.7 \
     net:0.0.0.0/0 net:10.7.0.0/24 net:fd09::/16 user:ana user:bob user:* group:ops";
-const ONLY_DESTINATIONS: &str = "service:s service:t exit:* exit:a exit:b same-owner same-owner";
+const ONLY_DESTINATIONS: &str =
+    "service:s service:t service:u service:u service:v exit:* exit:a exit:b same-owner same-owner";
 const PORTS: [&str; 10] = [
     "",
     "tcp",
     "udp/53",
     "tcp/22",
-    "tcp/22,80",
+    "tcp/22,80,443",
     "tcp/23-80 udp/80-81",
     "udp/1-65535",
     "ping",
@@ -33,12 +34,18 @@ const ADDRESSES: [&str; 2] = [
 ];
 
 /// Rules for a network in which the node `a` is the exit.
-struct Reference {
-    inventory: Inventory,
-    rules: Vec<(Vec<String>, Vec<String>)>,
+pub(super) struct Reference {
+    pub(super) inventory: Inventory,
+    pub(super) rules: Vec<(Vec<String>, Vec<String>)>,
 }
 
 impl Reference {
+    pub(super) fn text(&self) -> String {
+        let rule = |(from, to): &(_, _)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n");
+        let rules: String = self.rules.iter().map(rule).collect();
+        format!("default = 'deny'\n{rules}")
+    }
+
     /// Protocol 1 stands for a ping.
     fn allows(&self, from: IpAddr, to: IpAddr, protocol: u8, port: u16) -> bool {
         let is_dns = has_port("tcp/53 udp/53", protocol, port);
@@ -56,10 +63,11 @@ impl Reference {
                         guest: None,
                         name: name.parse().unwrap(),
                         traffic: Traffic::new(6, port),
+                        is_https: port == 443,
                     };
                     self.inventory.services.contains(&service) && has_port(ports, 6, port)
                 };
-                let mut tried = [22, 80]
+                let mut tried = [22, 80, 443]
                     .into_iter()
                     .filter(|it| protocol == 1 || (protocol, port) == (6, *it));
                 return target.is_some_and(|node| tried.any(|port| is_published(node.node, port)));
@@ -149,17 +157,17 @@ fn has_port(ports: &str, protocol: u8, port: u16) -> bool {
     ports.is_empty() || protocol == 1 || ports.split(' ').any(in_word)
 }
 
-fn pick<T: Copy>(random: &mut SplitMix64, all: &[T]) -> T {
+pub(super) fn pick<T: Copy>(random: &mut SplitMix64, all: &[T]) -> T {
     all[random.draw() as usize % all.len()]
 }
 
-fn random_policy(random: &mut SplitMix64) -> Reference {
+pub(super) fn random_policy(random: &mut SplitMix64) -> Reference {
     let mut machine = |name: &str| {
         let words = if name.contains('@') {
             &["x", "y", "~ana,ops", "~bob"][..]
         } else {
             &[
-                "x", "y", "z", "s=22", "s=80", "t=80", "exit", "~ana,ops", "~bob",
+                "x", "y", "z", "s=22", "s=80", "t=80", "u=443", "v=443", "exit", "~ana,ops", "~bob",
             ]
         };
         let words = words.iter().filter(|_| random.draw().is_multiple_of(3));
@@ -190,6 +198,19 @@ fn random_policy(random: &mut SplitMix64) -> Reference {
     }
 }
 
+/// The same network, in which an admin has removed and added a few rules.
+pub(super) fn edited(base: &Reference, random: &mut SplitMix64) -> Reference {
+    let mut rules = base.rules.clone();
+    rules.retain(|_| !random.draw().is_multiple_of(5));
+    for rule in random_policy(random).rules.into_iter().take(3) {
+        rules.insert(random.draw() as usize % (rules.len() + 1), rule);
+    }
+    Reference {
+        inventory: base.inventory.clone(),
+        rules,
+    }
+}
+
 #[test]
 fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
     let families: [Vec<IpAddr>; 2] =
@@ -198,18 +219,14 @@ fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
     for seed in 0..1000 {
         let random = &mut SplitMix64::new(seed);
         let reference = random_policy(random);
-        let rule = |(from, to): &(_, _)| format!("[[allow]]\nfrom = {from:?}\nto = {to:?}\n");
-        let text = format!(
-            "default = 'deny'\n{}",
-            reference.rules.iter().map(rule).collect::<String>()
-        );
+        let text = reference.text();
         let table = Arc::new(compile(&text, &reference.inventory));
         let internet = table.internet_behind(reference.inventory.machines[0].node);
         let filter = filter_of(table.clone(), internet);
         for round in 0..1000 {
             let [from, to] = [(); 2].map(|()| pick(random, &families[round % 2]));
             let protocol = pick(random, &[6, 6, 17, 17, 1, 47]);
-            let port = pick(random, &[1, 21, 22, 23, 53, 80, 81, 82, 65535]);
+            let port = pick(random, &[1, 21, 22, 23, 53, 80, 81, 82, 443, 65535]);
             let expected = reference.allows(from, to, protocol, port);
             let bytes = request(from, to, protocol, port);
             let is_accepted = filter.accepts(&Packet::parse(&bytes).unwrap(), &bytes, |_| false);
@@ -224,7 +241,7 @@ fn filter_and_table_agree_with_the_reference_on_a_million_combinations() {
                 let question = Question {
                     from,
                     to,
-                    ports: Some(Traffic::new(protocol, port).into()),
+                    target: Some(Traffic::new(protocol, port).into()).into(),
                 };
                 assert_eq!(
                     table.is_allowed(&question),

@@ -395,6 +395,6 @@ fn no_default_and_no_rule_opens_an_etcd() {
             ["a", "db-0", "eve", "db-1", "web-0"].map(reaches),
             [true, true, false, false, false]
         );
-        assert!(table.check().failures.is_empty());
+        assert_eq!(table.first_unmet(), None);
     }
 }

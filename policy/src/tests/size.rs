@@ -31,6 +31,7 @@ fn large() -> Inventory {
             guest: None,
             name: "metrics".parse().unwrap(),
             traffic: Traffic::new(6, 9100),
+            is_https: false,
         });
         inventory
             .machines

@@ -173,7 +173,7 @@ fn neither_a_merge_nor_a_hold_takes_an_open_port_for_a_grant() {
     let (merged, _) = files::merge(&both, &ours, &only_port);
     assert!(!files::rules(&merged).contains("ssh:"));
     for other in [only_port, files("default = 'allow'\n")] {
-        let held = files::intersection(&both, &other, |_| true);
+        let held = files::without_removed(&both, &both, &other);
         assert!(!files::rules(&held).contains("ssh:"));
     }
 }

@@ -127,7 +127,7 @@ fn a_preview_lists_exactly_the_changes_of_each_pair() {
                 of_pair.map(|it| it.ports.clone()).collect()
             };
 
-            let (old, new) = (before.ports(from, to), after.ports(from, to));
+            let (old, new) = (ports(&before, from, to), ports(&after, from, to));
             assert_eq!(listed(true), new.without(&old), "seed {seed}");
             assert_eq!(listed(false), old.without(&new), "seed {seed}");
         }
@@ -145,7 +145,7 @@ fn the_samples_stand_for_all_pairs() {
             parties
         });
 
-        let access = |(from, to): (usize, usize)| table.ports(from, to);
+        let access = |(from, to): (usize, usize)| ports(&table, from, to);
         let is_asked =
             |(from, to): &(usize, usize)| sources.contains(from) && destinations.contains(to);
         let all = distinct_pairs(&table).filter(is_asked);
@@ -167,4 +167,8 @@ fn a_question_about_a_group_finds_the_pair_that_is_denied() {
     let questions = table.questions("group:ops", "user:ana", None).unwrap();
     let Question { from, .. } = table.decisive(&questions);
     assert_eq!(table.label(from), "c (bob)");
+}
+
+fn ports(table: &Table, from: usize, to: usize) -> Ports {
+    table.rows(from, to).map(|row| row.ports.clone()).collect()
 }

@@ -4,7 +4,7 @@ use super::{Ownership, SelectedInstances, Services};
 use crate::claim::OwnershipBasis;
 use crate::guests::Guests;
 use crate::limits::{ANSWER_TTL_S_MAX, GUEST_ANSWER_TTL_S_MAX};
-use crate::zone::{GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService};
+use crate::zone::{CHECKED_LABEL, GUEST_LABEL, Instance, TYPE_LABEL, Zone, ZoneNode, ZoneService};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -213,6 +213,7 @@ impl Services {
             }
 
             let is_on_guest = labels.contains_key(GUEST_LABEL);
+            let is_checked = labels.remove(CHECKED_LABEL).is_some();
             Some(Instance {
                 node: *node,
                 node_name: claims.name.clone(),
@@ -223,6 +224,7 @@ impl Services {
                 port: offer.port,
                 labels,
                 is_healthy: offer.is_healthy && !(is_on_guest && self.silent_hosts.contains(node)),
+                is_checked,
                 round_trip,
                 ttl_s: offer.ttl_s.min(if is_on_guest {
                     GUEST_ANSWER_TTL_S_MAX

@@ -1,15 +1,46 @@
-//! Warnings about where the server of a published service listens.
+//! Warnings that a published service will not work, or will not last.
 
 use std::net::IpAddr;
 
 use overlay::{HealthCheck, PublishedService, Target};
-use problem::Warning;
+use problem::{Problem, Warning};
 use wire::service::Protocol;
 
 use super::Services;
+use super::declaration::parse_declared;
 use crate::health::Listener;
+use crate::proxy::identity;
 
 impl Services {
+    /// Waits for the first check of a service on another host, and returns a warning if that fails.
+    pub fn target_warning(
+        &self,
+        service: &PublishedService,
+    ) -> impl Future<Output = Option<Warning>> + use<> {
+        let is_remote = service.target.as_ref().is_some_and(|it| !is_local(it));
+        let failure = is_remote.then(|| self.health.failure_of(&identity(service)));
+        async move {
+            let Problem::ServiceUnhealthy { server, reason, .. } = failure?.await? else {
+                return None;
+            };
+            Some(Warning::TargetUnhealthy {
+                target: server,
+                reason,
+            })
+        }
+    }
+
+    /// A warning if the next start replaces this service with the one in the configuration.
+    #[must_use]
+    pub fn restart_warning(
+        service: &PublishedService,
+        declared: &[config::Service],
+    ) -> Option<Warning> {
+        let mut parsed = declared.iter().filter_map(|it| parse_declared(it).ok());
+        let is_declared = parsed.any(|(other, _)| identity(&other) == identity(service));
+        is_declared.then_some(Warning::ServiceConfigured)
+    }
+
     /// A warning if the server of a published service is absent or proxied, or does not learn its callers.
     #[must_use]
     pub fn warning(&self, service: &PublishedService) -> Option<Warning> {
@@ -59,12 +90,15 @@ impl Services {
     }
 }
 
+fn is_local(target: &Target) -> bool {
+    matches!(target.host(), overlay::Host::Name(name) if name == "localhost")
+}
+
 /// Warns if the application of an HTTPS service runs on this machine, and leaves its port at
 /// 127.0.0.1 free.
 fn application_warning(target: &Target) -> Option<Warning> {
     let port = target.port();
-    let is_local = matches!(target.host(), overlay::Host::Name(name) if name == "localhost");
-    if !is_local {
+    if !is_local(target) {
         return None;
     }
 

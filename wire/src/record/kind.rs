@@ -62,6 +62,10 @@ pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
 const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 /// Maximum number of invites per admin, including used and expired ones that nodes still remember.
 pub const OWNER_INVITES_MAX: usize = 1024;
+/// The same for invites in the ledger, which have a note each: 270 a day.
+pub const OWNER_INVITE_NOTES_MAX: usize = 8192;
+/// Maximum number of notes about the invites of all admins: four full quotas.
+const INVITE_NOTES_MAX: usize = 4 * OWNER_INVITE_NOTES_MAX;
 /// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
 pub const OWNER_PROVISIONAL_MAX: usize = 256;
 /// Maximum number of records of a kind of which each member may have one: as many as a /16 has
@@ -315,7 +319,7 @@ static KINDS: [Row; 31] = [
     (Kind::InviteMacKey, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
     (Kind::Endpoints,   SEVENTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Peering),
     (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
-    (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
+    (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       Everyone(INVITE_NOTES_MAX), OWNER_INVITE_NOTES_MAX, true,  Flooding, Membership),
     (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
     (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              EACH_MEMBER,            1,                       false, Gossip,   Peering),
     (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Naming),

@@ -1,20 +1,25 @@
 //! Routes: subnets that a node advertises as a router.
 //!
-//! An advertised route has no effect until an admin approves the prefix by adding it to the node's
-//! credential. A default route advertises an exit node. It needs no approval, because it only
+//! An advertised route has no effect until an admin approves the prefix for the
+//! node. A default route advertises an exit node. It needs no approval, because it only
 //! applies to members that choose this exit.
 
 use super::RecordError;
 use crate::address::{parse_prefix, prefix_bytes};
-use crate::credential::{PREFIXES_MAX, is_routable};
+use crate::credential::is_routable;
 use ipnet::IpNet;
 use minicbor::decode::{self, Decoder};
 use minicbor::encode::{self, Encoder, Write};
 use minicbor::{Decode, Encode};
 
-/// Maximum number of routes that a node advertises: as many subnets as fit in its credential, and
-/// the two default routes of an exit.
-pub const ROUTE_OFFERS_MAX: usize = PREFIXES_MAX + 2;
+/// Maximum number of subnets of one router: an office with many VLANs. So many of IPv4 fit into one
+/// record, even if all are translated.
+pub const SUBNETS_MAX: usize = 64;
+/// Maximum number of routes that a node advertises: its subnets, and the two default routes of an
+/// exit.
+pub const ROUTE_OFFERS_MAX: usize = SUBNETS_MAX + 2;
+/// The bytes that a record has for subnets. One of IPv6 needs 21, or 38 if it is translated.
+const SUBNET_BYTES_MAX: usize = 960;
 
 /// A subnet that a node routes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -42,6 +47,13 @@ impl AdvertisedRoute {
             behind: None,
             is_masqueraded: true,
         }
+    }
+
+    /// Whether one node can advertise all of these routes.
+    #[must_use]
+    pub fn all_fit(routes: &[Self]) -> bool {
+        let subnets = Vec::from_iter(routes.iter().filter(|route| !route.is_exit()));
+        subnets.len() <= SUBNETS_MAX && crate::cbor::encode(&subnets).len() <= SUBNET_BYTES_MAX
     }
 
     /// Whether this route advertises an exit.
@@ -221,6 +233,35 @@ mod tests {
         let offers = vec![exit[0], offer("192.168.9.0/24", None), exit[1]];
         assert_eq!(validated(offers), Ok(3));
         assert!(!offer("192.168.9.0/24", None).is_exit());
+    }
+
+    #[test]
+    fn the_most_routes_that_a_node_may_advertise_fit_into_a_record() {
+        let key = ed25519_dalek::SigningKey::from_bytes(&[1; 32]);
+        let node = crate::NodeId(key.verifying_key().to_bytes());
+        let forms = [
+            ("10.N.0.0/16", Some("11.N.0.0/16"), SUBNETS_MAX),
+            ("fd00:N::/64", None, 45),
+            ("fd00:N::/64", Some("fd01:N::/64"), 25),
+        ];
+        for (prefix, behind, count) in forms {
+            let subnet = |n: usize| {
+                let numbered = |text: &str| text.replace('N', &n.to_string());
+                offer(&numbered(prefix), behind.map(numbered).as_deref())
+            };
+            let mut offers = Vec::from_iter((0..=count).map(subnet));
+            assert!(!AdvertisedRoute::all_fit(&offers), "{prefix}");
+
+            offers.pop();
+            offers.extend(["0.0.0.0/0", "::/0"].map(|it| offer(it, None)));
+            offers.sort();
+            assert!(AdvertisedRoute::all_fit(&offers), "{prefix}");
+            let content = crate::record::Content::Routes { node, offers };
+            assert!(
+                content.sign(u64::MAX, u64::MAX, &key, None).is_ok(),
+                "{prefix}"
+            );
+        }
     }
 
     #[test]

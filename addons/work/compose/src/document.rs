@@ -134,6 +134,25 @@ impl Document {
     }
 }
 
+/// Names the first character in these files that looks like YAML's syntax, but is none. The parser
+/// takes it for text, so its effects show in other places.
+pub(crate) fn lookalike(files: &[PathBuf]) -> Option<String> {
+    files.iter().find_map(|file| {
+        let text = read_text(file).ok()?;
+        text.lines().zip(1..).find_map(|(line, number)| {
+            let cause = wire::text::lookalike(line)?;
+            Some(format!("in line {number} of {}, {cause}", file.display()))
+        })
+    })
+}
+
+/// Reads a small file of UTF-8.
+pub(crate) fn read_text(path: &Path) -> Result<String> {
+    let text = wire::text::read(&read(path)?[..], FILES_BYTES_MAX);
+    let text = text.map_err(|error| anyhow!("cannot read {}: {error}", path.display()))?;
+    Ok(text.to_string())
+}
+
 /// Reads a small regular file.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();

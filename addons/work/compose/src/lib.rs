@@ -87,6 +87,13 @@ pub struct Seed {
 /// # Errors
 /// All problems of the files, one in each line.
 pub fn load(files: &[PathBuf], settings: &Settings) -> Result<Project> {
+    translate(files, settings).map_err(|error| match document::lookalike(files) {
+        Some(cause) => anyhow::anyhow!("{error:#}\n  Perhaps the cause: {cause}"),
+        None => error,
+    })
+}
+
+fn translate(files: &[PathBuf], settings: &Settings) -> Result<Project> {
     let findings = Findings::default();
     let mut shell = settings.variables.clone();
     if let Some(name) = &settings.name {

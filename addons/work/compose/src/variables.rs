@@ -44,7 +44,7 @@ impl Variables {
 
     /// The assignments of a file. A value can use these variables, and the earlier lines.
     pub(crate) fn read_file(&self, path: &Path) -> Result<Labels> {
-        let text = String::from_utf8(crate::document::read(path)?)?.replace("\r\n", "\n");
+        let text = crate::document::read_text(path)?.replace("\r\n", "\n");
         let mut known = self.clone();
         let mut values = Labels::new();
         let mut rest = text.trim_start_matches('\u{feff}').trim_start();

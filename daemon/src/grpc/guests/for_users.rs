@@ -19,17 +19,25 @@ use crate::grpc::users::unexpected_answer;
 /// Time between two checks for the record of a guest on another host.
 const RECORD_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A user, and a guest of that user that does not exist yet.
+pub(super) type Claim = (Name, GuestId);
+
 impl ControlThread {
-    /// Gives a user a guest that does not exist yet.
-    pub(super) async fn claim_guest(&self, user: Name, guest: GuestId) -> Result<(), Status> {
+    /// Asks an admin to give a user a guest. Returns the claim if this machine signs it itself.
+    pub(super) async fn claim_by_request(
+        &self,
+        claim: Option<Claim>,
+    ) -> Result<Option<Claim>, Status> {
         let needs_admin = self.run(|driver| Ok(driver.node.users().needs_admin()));
-        if needs_admin.await? {
-            let consent = self.consent(user, guest).await?;
-            let claim = UserRequest::ClaimGuest(guest, consent);
-            return self.request(claim).await.map(drop);
-        }
-        self.change(move |node, now| node.users_mut().claim_guest(&user, guest, now))
-            .await
+        let needs_admin = needs_admin.await?;
+        let Some((user, guest)) = claim.clone().filter(|_| needs_admin) else {
+            return Ok(claim);
+        };
+
+        let consent = self.consent(user, guest).await?;
+        self.request(UserRequest::ClaimGuest(guest, consent))
+            .await?;
+        Ok(None)
     }
 
     /// Gets the consent of a guest's host, which may be this machine.

@@ -3,6 +3,7 @@
 //! the old one.
 
 use hopmesh::engine::Driver;
+use overlay::state::StateFile;
 use overlay::{CommandError, WhoIs};
 use platform::clock;
 use tonic::Status;
@@ -16,6 +17,7 @@ use crate::grpc::convert::{parse_node, status};
 /// The properties that a guest keeps with its new key.
 struct Former {
     name: Name,
+    former_key: GuestKey,
     user: Option<Name>,
     tags: Vec<Name>,
     is_full_tunnel: bool,
@@ -35,32 +37,43 @@ impl ControlThread {
         let former = self.run(move |driver| plan(driver, &selector, key, request.full_tunnel));
         let Former {
             name,
+            former_key,
             user,
             tags,
             is_full_tunnel,
             successor,
         } = former.await?;
-        if let Some(user) = user {
-            self.claim_guest(user, successor).await?;
-        }
+        let claim = user.map(|user| (user, successor));
+        let claim = self.claim_by_request(claim).await?;
 
         let reply = self.run(move |driver| {
             let now = clock::now();
-            let rekeyed = driver.node.naming_mut().rekey_guest(&name, key, now);
-            rekeyed.map_err(status)?;
-            driver.save().map_err(status)?;
+            let mut is_rekeyed = false;
+            let renewed = driver.transact(|driver| {
+                driver.must_have_room(StateFile::Guests)?;
+                if let Some((user, id)) = claim {
+                    driver.node.users_mut().claim_guest(&user, id, now)?;
+                }
+                driver.node.naming_mut().rekey_guest(&name, key, now)?;
+                is_rekeyed = true;
 
-            let hosted = driver.node.naming().hosted_guests();
-            let guest = hosted.values().find(|guest| guest.key == key);
-            let guest = guest.ok_or_else(|| status(CommandError::NoSuchGuest(name, None)))?;
-            if !tags.is_empty() {
-                let tagged = driver
-                    .node
-                    .access_mut()
-                    .tag(&guest.v6.to_string(), tags, now);
-                tagged.map_err(status)?;
-                driver.save().map_err(status)?;
+                let mut hosted = driver.node.naming().hosted_guests().into_values();
+                let guest = hosted.find(|guest| guest.key == key);
+                let guest = guest.ok_or_else(|| CommandError::NoSuchGuest(name.clone(), None))?;
+                if !tags.is_empty() {
+                    driver
+                        .node
+                        .access_mut()
+                        .tag(&guest.v6.to_string(), tags, now)?;
+                }
+                Ok(guest)
+            });
+
+            // The ledger has refused the user or the tags.
+            if renewed.is_err() && is_rekeyed {
+                let _has_had_it = driver.node.naming_mut().rekey_guest(&name, former_key, now);
             }
+            let guest = &renewed.map_err(status)?;
             Ok(added(driver, guest, is_full_tunnel))
         });
         self.set_endpoints(reply.await?, key, endpoint, is_full_tunnel)
@@ -100,6 +113,7 @@ fn plan(
     Ok(Former {
         successor: plan.map_err(status)?.guest,
         name,
+        former_key: guest.key,
         user,
         tags,
         is_full_tunnel,

@@ -1,23 +1,22 @@
-//! Tests a change of the policy before it is signed, and lists the access that the current policy
+//! Tests and signs a change of the policy, and lists the access that the current policy
 //! gives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use overlay::AppRecords;
 use overlay::limits::REGO_PAIRS_MAX;
+use overlay::{AppRecords, CommandError};
 use platform::paths::CALLER_FOLDERS;
 use policy::files::{self, RULES};
 use policy::{AccessChange, Document, Findings, Relation, Resource, Table, compare};
 use problem::Warning;
 use tonic::Status;
-use wire::ChunkId;
 use wire::policy::PolicyFiles;
 
 use super::{compute, current_files, with_rego};
 use crate::control_thread::ControlThread;
-use crate::grpc::convert::{invalid, notices, texts};
+use crate::grpc::convert::{invalid, notices, status, texts};
 use crate::rego;
 
 /// Maximum number of names in the list of changes, which keeps the reply far below the 4 MiB that
@@ -27,70 +26,118 @@ const LISTED_NAMES_MAX: usize = 20_000;
 const DETAILS_MAX: usize = 1000;
 
 /// A change that is ready to be signed, unless its effect lists failures.
-pub(super) struct Tested {
-    pub(super) files: PolicyFiles,
-    /// The versions that `files` include.
-    pub(super) parents: Vec<ChunkId>,
-    pub(super) effect: api::PolicyEffect,
+struct Tested {
+    /// The name of the document.
+    name: String,
+    /// Its text, with the edits that other admins have made meanwhile.
+    text: String,
+    effect: api::PolicyEffect,
 }
 
 impl ControlThread {
-    pub(super) async fn test_change(&self, change: api::PolicyChange) -> Result<Tested, Status> {
+    pub(super) async fn test_change(
+        &self,
+        change: api::PolicyChange,
+    ) -> Result<api::PolicyEffect, Status> {
+        Ok(self.test(change).await?.effect)
+    }
+
+    pub(super) async fn sign_change(
+        &self,
+        change: api::PolicyChange,
+    ) -> Result<api::PolicyEffect, Status> {
+        let Tested {
+            name,
+            text,
+            mut effect,
+        } = self.test(change).await?;
+        if let Some(failure) = effect.failures.first() {
+            return Err(Status::failed_precondition(format!(
+                "the policy is unchanged, because {failure}"
+            )));
+        }
+
+        let digest = effect.digest.clone();
+        let signed = self
+            .change(move |node, now| node.access_mut().sign_document(&name, &text, &digest, now));
+        let version = signed.await?;
+        effect.is_unchanged = version.is_none();
+        effect.version = version.map(|it| it.to_string()).unwrap_or_default();
+        Ok(effect)
+    }
+
+    async fn test(&self, change: api::PolicyChange) -> Result<Tested, Status> {
         let policy = self.policy().await?;
         let current = policy.signed.clone().unwrap_or_default();
-        let files = apply(&change, &current).await?;
+        let digest = files::digest(&current);
+        if change.digest.as_ref().is_some_and(|seen| *seen != digest) {
+            return Err(status(CommandError::PolicyChanged));
+        }
+
+        let (name, text) = edited_document(change, &current).await?;
+        let files = files::with_document(&current, &name, &text);
+        let to_check = files.clone();
+        let checked = self.run(move |driver| {
+            let access = driver.node.access();
+            let is_needed = access.check_version(&to_check).map_err(status)?;
+            let records = driver.node.directory().app_records();
+            Ok((is_needed, access.policy_warnings(&to_check), records))
+        });
+        let (is_needed, warnings, records) = checked.await?;
+
         let documents = [
             Arc::new(Document::parse(files::rules(&current)).unwrap_or_default()),
             Arc::new(Document::parse(files::rules(&files)).map_err(invalid)?),
         ];
+        let [before, after, proof] = self.compile(documents).await?;
 
-        let new_files = files.clone();
-        let mut warnings = self
-            .run(move |driver| Ok(driver.node.access().policy_warnings(&new_files)))
-            .await?;
-
-        // Evaluate both policies for the same pairs, so that only the change causes differences.
-        let [before, after] = self.compile(documents).await?;
-        let is_partial = after.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
-            && files::rego(&files) != files::rego(&current);
-        let pairs = rego_pairs(&after);
-        let before = with_rego(before, &current, pairs.clone()).await;
-        let after = with_rego(after, &files, pairs).await;
-
-        if is_partial {
-            warnings.push(Warning::RegoPartlyEvaluated {
+        let mut findings = check(proof, &files).await?;
+        findings.warnings.extend(warnings);
+        let settled = files::conflicts(&current).map(|(file, edits)| Warning::ConflictSettled {
+            file: file.to_owned(),
+            edits: edits.to_owned(),
+        });
+        findings.warnings.extend(settled);
+        if has_too_many_pairs(&after) && files::rego(&files) != files::rego(&current) {
+            findings.warnings.push(Warning::RegoPartlyEvaluated {
                 pairs: REGO_PAIRS_MAX,
             });
         }
 
+        // Evaluate both policies for the same pairs, so that only the change causes differences.
+        let pairs = rego_pairs(&after);
+        let before = with_rego(before, &current, pairs.clone()).await;
+        let after = with_rego(after, &files, pairs).await;
         let add_ons = AddOns {
-            records: self
-                .run(|driver| Ok(driver.node.directory().app_records()))
-                .await?,
+            records,
             texts: files.values().cloned().collect(),
         };
-        let mut effect = compute(move || effect(&before, &after, warnings, &add_ons)).await?;
-        let parents = policy.history.heads();
-        // The same files still need a new version if it merges several heads, or if this node lacks
-        // the latest version.
-        effect.is_unchanged = files == *current && parents.len() <= 1 && !policy.is_outdated;
+        let effect = compute(move || effect(&before, &after, findings, &add_ons)).await?;
 
-        Ok(Tested {
-            files,
-            parents,
-            effect,
-        })
+        let effect = api::PolicyEffect {
+            is_unchanged: !is_needed,
+            is_proven: files::rego(&files).is_empty(),
+            digest,
+            ..effect
+        };
+        Ok(Tested { name, text, effect })
     }
 
     /// Compares the policy with one that allows nothing.
     pub(super) async fn list_access(&self) -> Result<api::AccessReply, Status> {
         let policy = self.policy().await?;
         let files = current_files(&policy)?;
-        let [closed, table] = self
-            .compile([Arc::default(), policy.document.clone()])
+        let document = policy.document.clone();
+        let inventory = self
+            .inventory(document.services().cloned().collect())
             .await?;
-        let skips_pairs = table.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
-            && !files::rego(files).is_empty();
+        let compile = move || {
+            let prefixes = Vec::from_iter(document.prefixes());
+            [Arc::default(), document].map(|it| Table::compile(it, inventory.clone(), &prefixes))
+        };
+        let [closed, table] = compute(compile).await?;
+
+        let skips_pairs = has_too_many_pairs(&table) && !files::rego(files).is_empty();
         let pairs = rego_pairs(&table);
         let table = with_rego(table, files, pairs).await;
         let (mut entries, omitted) = compute(move || abridge(compare(&closed, &table))).await?;
@@ -101,56 +148,75 @@ impl ControlThread {
         })
     }
 
-    /// Compiles two documents to tables with the same parties.
-    async fn compile(&self, documents: [Arc<Document>; 2]) -> Result<[Table; 2], Status> {
-        let services = documents
-            .iter()
-            .flat_map(|document| document.services())
-            .cloned()
-            .collect();
-        let inventory = self.inventory(services).await?;
+    /// The two tables of a preview, and the one that proves the expectations of the second document.
+    async fn compile(&self, documents: [Arc<Document>; 2]) -> Result<[Table; 3], Status> {
+        let services = documents.iter().flat_map(|document| document.services());
+        let inventory = self.inventory(services.cloned().collect()).await?;
+        let prospects = self.prospects().await?;
         compute(move || {
-            let prefixes: Vec<_> = documents
-                .iter()
-                .flat_map(|document| document.prefixes())
-                .collect();
-            documents.map(|document| Table::compile(document, inventory.clone(), &prefixes))
+            let proof = Table::compile(documents[1].clone(), inventory.clone(), &[]);
+            let [before, after] = Table::for_preview(documents, inventory, &prospects);
+            [before, after, proof.for_proof(&prospects)]
         })
         .await
     }
 }
 
-/// Checks the syntax of a change, and returns the files after it.
-async fn apply(change: &api::PolicyChange, current: &PolicyFiles) -> Result<PolicyFiles, Status> {
-    let name = if change.document.is_empty() {
-        RULES
-    } else {
-        &change.document
+/// Checks the syntax of a change. Returns the name of its document, and the text after it.
+async fn edited_document(
+    change: api::PolicyChange,
+    current: &PolicyFiles,
+) -> Result<(String, String), Status> {
+    let api::PolicyChange {
+        document,
+        text,
+        base,
+        ..
+    } = change;
+    let overtaken = |name: &str, edits: &str| {
+        Status::failed_precondition(format!(
+            "another change of {name} contradicts this one: {edits}; start again from the \
+             current text"
+        ))
     };
-    let edited = files::with(current, name, &change.text);
 
-    if name == RULES {
-        Document::parse(&change.text).map_err(|error| mistake(&error, Some(error.line)))?;
-    } else if !files::is_rego(name) {
-        let message = format!(
-            "{name:?} is not the name of a document: use {RULES}, or a name such as teams.rego"
-        );
-        return Err(invalid(message));
-    } else if !change.text.is_empty() {
+    if document.is_empty() || document == RULES {
+        Document::parse(&text).map_err(|error| mistake(&error, Some(error.line)))?;
+        let present = files::rules(current).to_owned();
+        let rebase = move || policy::rebase(base.as_ref().unwrap_or(&present), &text, &present);
+        let text = compute(rebase).await?;
+        return Ok((RULES.to_owned(), text.map_err(|it| overtaken(RULES, &it))?));
+    }
+
+    if !files::is_rego(&document) {
+        return Err(invalid(format!(
+            "{document:?} is not the name of a document: use {RULES}, or a name such as teams.rego"
+        )));
+    }
+    if !text.is_empty() {
+        let edited = files::with(current, &document, &text);
         let checked = rego::check(&files::rego(&edited)).await;
-        checked.map_err(|error| mistake(&error, rego::line_of(&error, name)))?;
+        checked.map_err(|error| mistake(&error, rego::line_of(&error, &document)))?;
     }
 
-    let Some(base) = &change.base else {
-        return Ok(edited);
-    };
-    let (merged, conflicts) = files::merge(&files::with(current, name, base), &edited, current);
-    if conflicts.is_empty() {
-        return Ok(merged);
+    let present = current.get(&document).cloned().unwrap_or_default();
+    match base {
+        Some(base) if base == text => Ok((document, present)),
+        Some(base) if base != present && text != present => {
+            Err(overtaken(&document, "Rego cannot be merged"))
+        }
+        Some(_) | None => Ok((document, text)),
     }
-    Err(Status::failed_precondition(format!(
-        "another admin has changed {name} in the meantime: edit it again"
-    )))
+}
+
+async fn check(proof: Table, files: &PolicyFiles) -> Result<Findings, Status> {
+    let pairs = rego_pairs(&proof);
+    let proof = with_rego(proof, files, pairs).await;
+    compute(move || proof.check()).await
+}
+
+fn has_too_many_pairs(table: &Table) -> bool {
+    table.inventory().machines.len().pow(2) > REGO_PAIRS_MAX
 }
 
 /// The error for a mistake in the changed document. Editors get its line from the metadata.
@@ -176,15 +242,14 @@ fn rego_pairs(table: &Table) -> BTreeSet<(usize, usize)> {
 fn effect(
     before: &Table,
     after: &Table,
-    other_warnings: Vec<Warning>,
+    findings: Findings,
     add_ons: &AddOns,
 ) -> api::PolicyEffect {
     let Findings {
         expectations,
         failures,
-        mut warnings,
-    } = after.check();
-    warnings.extend(other_warnings);
+        warnings,
+    } = findings;
 
     let changes = add_ons.without_unused(compare(before, after));
     let kept = if changes.iter().any(|change| !change.is_gained) {
@@ -261,14 +326,16 @@ fn abridge(changes: Vec<AccessChange>) -> (Vec<api::AccessChange>, u32) {
         sources,
         destinations,
         ports,
+        services,
         logins,
         relation,
+        ..
     } in changes
     {
         names += sources.len() + destinations.len();
         if names <= LISTED_NAMES_MAX {
             let ports = (!ports.is_empty()).then(|| ports.to_string());
-            let traffic: Vec<String> = ports.into_iter().chain(logins).collect();
+            let traffic: Vec<String> = ports.into_iter().chain(services).chain(logins).collect();
             listed.push(api::AccessChange {
                 is_gained,
                 sources,

@@ -83,9 +83,10 @@ impl ControlThread {
         current_files(&policy)?;
 
         let inventory = self.inventory([].into()).await?;
-        let explanation = compute(move || {
-            Table::compile(policy.document, inventory, &[]).explain_login(&from, &to, &account)
-        });
+        let table = self
+            .table_for([&from, &to], policy.document, inventory)
+            .await?;
+        let explanation = compute(move || table.explain_login(&from, &to, &account));
         Ok(reply(explanation.await?.map_err(Status::not_found)?, true))
     }
 
@@ -106,7 +107,7 @@ impl ControlThread {
         let inventory = self.inventory([].into()).await?;
         let files = current_files(&policy)?;
         let document = policy.document.clone();
-        let table = compute(|| Table::compile(document, inventory, &[])).await?;
+        let table = self.table_for([&from, &from], document, inventory).await?;
         let table = with_rego(table, files, [].into()).await;
         let explanation = compute(move || table.explain_resource(&from, uid, &resource)).await?;
         Ok(reply(

@@ -178,7 +178,7 @@ fn records_of_two_owners_with_one_name_are_different() {
 
 /// A watch that has a control thread which has ended.
 fn watcher(snapshots: Snapshots, selection: Selection, read_timeout: Duration) -> Watcher {
-    let thread = ControlThread::new(mpsc::channel(1).0, false);
+    let thread = ControlThread::for_program(mpsc::channel(1).0);
     Watcher {
         snapshots,
         selection,

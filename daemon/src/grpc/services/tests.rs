@@ -33,6 +33,7 @@ fn instance(name: &str, number: u8, version: &str, round_trip_ms: Option<u64>) -
         port: 8080,
         labels: BTreeMap::from([("zone".to_owned(), format!("z{number}"))]),
         is_healthy: true,
+        is_checked: true,
         round_trip: round_trip_ms.map(Duration::from_millis),
         ttl_s: 60,
     }
@@ -84,7 +85,7 @@ fn quarter() -> Zone {
 
 #[test]
 fn services_are_listed_by_name_with_their_owners() {
-    let reply = zone::services(&zone(), &BTreeMap::new());
+    let reply = zone::services(&zone(), &<_>::default());
     let [db, web] = &reply.services[..] else {
         panic!("{reply:?}")
     };
@@ -116,16 +117,18 @@ fn services_are_listed_by_name_with_their_owners() {
         rtt_ms: Some(12.0),
         ttl_s: 60,
         to: None,
+        health: api::Health::Healthy.into(),
+        problem: String::new(),
     };
     assert_eq!(web.instances[0], c);
     assert!(!web.instances[3].is_healthy);
     assert_eq!(reply.shards, 1);
-    assert_eq!(zone::services(&quarter(), &BTreeMap::new()).shards, 4);
+    assert_eq!(zone::services(&quarter(), &<_>::default()).shards, 4);
     let nothing = Zone {
         known: Shard::NOTHING,
         ..zone()
     };
-    assert_eq!(zone::services(&nothing, &BTreeMap::new()).shards, 0);
+    assert_eq!(zone::services(&nothing, &<_>::default()).shards, 0);
 }
 
 #[test]
@@ -137,7 +140,11 @@ fn only_our_own_instance_has_a_target() {
         ((name("web"), version("2")), "nas:80"),
     ];
     let targets = targets.map(|(ours, target)| (ours, target.parse().unwrap()));
-    let reply = zone::services(&zone(), &targets.into());
+    let facts = LocalFacts {
+        targets: targets.into(),
+        ..<_>::default()
+    };
+    let reply = zone::services(&zone(), &facts);
     let targets: Vec<_> = reply.services[1]
         .instances
         .iter()
@@ -263,7 +270,7 @@ async fn other_nodes_are_asked_only_for_names_that_the_zone_does_not_know() {
 
 /// The end of a channel to a control thread that has ended.
 fn ended() -> ControlThread {
-    ControlThread::new(mpsc::channel(1).0, false)
+    ControlThread::for_program(mpsc::channel(1).0)
 }
 
 /// The messages that a watcher receives, one per line.

@@ -4,18 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
+use problem::Problem;
 use tonic::Status;
 use wire::service::Version;
 use wire::{Name, NodeId, Shard};
 
 use super::parse_version;
-use crate::grpc::convert::{invalid, milliseconds, protocol};
+use crate::grpc::convert::{invalid, milliseconds, protocol, texts};
 
-/// Targets of this node's proxied services, by name and version.
-pub(super) type Targets = BTreeMap<(Name, Option<Version>), Target>;
+/// What this node knows about instances, besides the zone.
+#[derive(Default)]
+pub(super) struct LocalFacts {
+    /// Targets of this node's proxied services, by name and version.
+    pub(super) targets: BTreeMap<(Name, Option<Version>), Target>,
+    /// The problems of this node's services.
+    pub(super) problems: Vec<Problem>,
+    /// The publishers that are known to be offline.
+    pub(super) offline: BTreeSet<NodeId>,
+}
 
-/// Lists all services by name. Our own proxied instances include their targets.
-pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply {
+/// Lists all services by name.
+pub(super) fn services(zone: &Zone, facts: &LocalFacts) -> api::ListServicesReply {
     let owners = owners_of(zone, zone.services.values());
     let service = |(name, service): (&Name, &ZoneService)| api::Service {
         name: name.to_string(),
@@ -26,7 +35,7 @@ pub(super) fn services(zone: &Zone, targets: &Targets) -> api::ListServicesReply
         instances: service
             .instances
             .iter()
-            .map(|one| with_target(zone, targets, name, one))
+            .map(|one| with_facts(zone, facts, name, one))
             .collect(),
         ownership_basis: ownership_basis(service.basis).into(),
     };
@@ -75,20 +84,34 @@ pub(super) fn owners_of<'a>(
     names
 }
 
-fn with_target(zone: &Zone, targets: &Targets, name: &Name, ours: &Instance) -> api::Instance {
-    let target = if ours.node == zone.own {
-        targets.get(&(name.clone(), ours.version.clone()))
-    } else {
-        None
-    };
-    api::Instance {
-        to: target.map(ToString::to_string),
-        ..instance(ours)
+fn with_facts(zone: &Zone, facts: &LocalFacts, name: &Name, one: &Instance) -> api::Instance {
+    let mut described = instance(one);
+    if facts.offline.contains(&one.node) {
+        described.set_health(api::Health::Offline);
     }
+    if one.node == zone.own {
+        let target = facts.targets.get(&(name.clone(), one.version.clone()));
+        described.to = target.map(ToString::to_string);
+        let problem = facts.problems.iter().find(|it| is_about(it, name));
+        described.problem = texts(problem.filter(|_| !one.is_healthy)).concat();
+    }
+    described
 }
 
-/// An instance without its target.
+fn is_about(problem: &Problem, name: &Name) -> bool {
+    matches!(problem,
+        Problem::ServiceUnhealthy { service, .. }
+        | Problem::ServiceNotProxied { service, .. }
+        | Problem::ServicePortTaken { service, .. } if service == name.as_str())
+}
+
+/// An instance, as the zone describes it.
 pub(super) fn instance(instance: &Instance) -> api::Instance {
+    let health = match (instance.is_healthy, instance.is_checked) {
+        (true, true) => api::Health::Healthy,
+        (true, false) => api::Health::NotChecked,
+        (false, _) => api::Health::Unhealthy,
+    };
     api::Instance {
         node: instance.node_name.to_string(),
         id: instance.node.to_string(),
@@ -101,6 +124,8 @@ pub(super) fn instance(instance: &Instance) -> api::Instance {
         rtt_ms: instance.round_trip.map(milliseconds),
         ttl_s: instance.ttl_s,
         to: None,
+        health: health.into(),
+        problem: String::new(),
     }
 }
 

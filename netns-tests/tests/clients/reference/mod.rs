@@ -1,7 +1,8 @@
-//! Generates the reference of commands and settings, and checks that the committed pages are
+//! Generates the reference of commands, settings and limits, and checks that the committed pages are
 //! current.
 
 mod commands;
+mod limits;
 mod settings;
 
 use std::fs;
@@ -17,6 +18,11 @@ fn the_page_of_commands_matches_the_programs() {
 #[test]
 fn the_page_of_settings_matches_the_example() {
     assert_current("settings.md", &settings::page());
+}
+
+#[test]
+fn the_page_of_limits_matches_their_tests() {
+    assert_current("limits.md", &limits::page());
 }
 
 fn assert_current(name: &str, page: &str) {

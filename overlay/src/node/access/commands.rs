@@ -1,19 +1,21 @@
 //! The public functions for the access policy.
 
-use crate::limits::POLICY_SNAPSHOT_INTERVAL;
+use crate::limits::{MACHINE_TAGS_MAX, POLICY_SNAPSHOT_INTERVAL};
 use crate::node::AccessCommands;
 use crate::node::AccessQueries;
 use crate::node::CommandError;
 use crate::node::access::{PolicyView, RegoRequest, inventory};
+use ipnet::IpNet;
 use ledger::{Decision, Item, Setback};
-use policy::{Comparer, Document, Inventory, RegoResults, Table, files};
+use policy::{Comparer, Document, Inventory, Prospects, RegoResults, Table, Traffic, files};
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::EntryId;
-use wire::credential::TAGS_MAX;
 use wire::policy::CompressedFiles;
 use wire::policy::PolicyFiles;
+use wire::user::Owner;
 use wire::{ChunkId, Name, NodeId};
 
 impl AccessCommands<'_> {
@@ -35,12 +37,8 @@ impl AccessCommands<'_> {
         now: Instant,
     ) -> Result<ChunkId, CommandError> {
         self.node.membership.must_be_admin()?;
-        if self.node.access().policy().files.is_none() && !files.contains_key(files::RULES) {
-            return Err(CommandError::PolicyMissing);
-        }
-
         let decision = self.node.access().version(files, parents)?;
-        self.confirm_owners(self.added_services(files), now)?;
+        self.confirm_owners(self.node.access().added_services(files), now)?;
         let repeated = self.node.access().repeated_by(files);
         let entry = self.node.command(
             |membership, context| {
@@ -54,46 +52,40 @@ impl AccessCommands<'_> {
         Ok(ChunkId(entry.0))
     }
 
-    /// The service names that `files` add to the rules.
-    fn added_services(&self, files: &PolicyFiles) -> BTreeSet<Name> {
-        let known = BTreeSet::from_iter(self.node.access.policy().document.services());
-        let document = Document::parse(files::rules(files)).unwrap_or_default();
-        let added = document.services().filter(|name| !known.contains(name));
-        added.cloned().collect()
+    /// Signs a new text of one document, if the policy still has this [`files::digest`]. Returns the
+    /// version, unless none was needed.
+    ///
+    /// # Errors
+    /// [`CommandError`]; the policy is unchanged.
+    pub fn sign_document(
+        &mut self,
+        name: &str,
+        text: &str,
+        digest: &str,
+        now: Instant,
+    ) -> Result<Option<ChunkId>, CommandError> {
+        let access = self.node.access();
+        let current = access.policy().signed.clone().unwrap_or_default();
+        if files::digest(&current) != digest {
+            return Err(CommandError::PolicyChanged);
+        }
+
+        let files = files::with_document(&current, name, text);
+        let parents = access.policy().history.heads();
+        let is_needed = access.needs_version(&files);
+        is_needed
+            .then(|| self.set_policy(&files, parents, now))
+            .transpose()
     }
 
     /// Attests the owners of names that the policy is about to use, because an unconfirmed claim no
-    /// longer counts afterwards. A user could have taken a name in advance, so a user's device needs
-    /// a delegation. So does an ephemeral machine, whose claims are never attested.
+    /// longer counts afterwards.
     pub(super) fn confirm_owners(
         &mut self,
         added: BTreeSet<Name>,
         now: Instant,
     ) -> Result<(), CommandError> {
-        let members = self.node.members();
-        let needs_delegation =
-            |node: &NodeId| members.is_user_device(node) || members.is_ephemeral(node);
-        let mut undelegated = added.iter().filter_map(|name| {
-            let ownership = self.node.naming.ownership(name, members)?;
-            let holder = &ownership.holder;
-            let lacks_it =
-                ownership.hosts.is_none() && !holder.is_delegated && needs_delegation(&holder.node);
-            lacks_it.then_some((name, holder.node))
-        });
-        if let Some((first, node)) = undelegated.next() {
-            let others = undelegated.filter(|(_, other)| *other == node);
-            let mut names = BTreeSet::from_iter(others.map(|(name, _)| name.clone()));
-            names.insert(first.clone());
-            // A delegation replaces the earlier one.
-            let claims = members.claims_of(&node).into_iter();
-            names.extend(claims.flat_map(|claims| claims.services.clone()));
-            return Err(CommandError::ServiceNotDelegated(
-                first.clone(),
-                members.name_of(&node),
-                names,
-            ));
-        }
-
+        self.node.access().must_be_delegated(&added)?;
         for name in added {
             self.node
                 .with_naming(|naming, context| naming.attest_owner(name, context), now);
@@ -130,7 +122,7 @@ impl AccessCommands<'_> {
         now: Instant,
     ) -> Result<String, CommandError> {
         self.node.membership.must_be_admin()?;
-        if tags.len() > TAGS_MAX {
+        if tags.len() > MACHINE_TAGS_MAX {
             return Err(CommandError::TooManyTags);
         }
         if !tags.is_empty() {
@@ -194,6 +186,27 @@ impl<'a> AccessQueries<'a> {
         self.node.access.policy()
     }
 
+    /// Whether the policy allows this machine nothing in an approved subnet.
+    #[must_use]
+    pub fn denies_subnet(self, subnet: &IpNet) -> bool {
+        let table = self.node.access.table();
+        table.is_some_and(|it| !it.allows_subnet(self.node.identity.node(), subnet))
+    }
+
+    /// Whether the policy is known to deny this machine some traffic to an address in the mesh.
+    #[must_use]
+    pub fn denies(self, address: IpAddr, traffic: Traffic) -> bool {
+        let denies = |table: &Arc<Table>| {
+            let from = table.position_of(self.node.identity.node())?;
+            let to = table.party_at(address, None).filter(|to| *to != from)?;
+            // Rego documents are evaluated only for machines with a session.
+            let machine = table.inventory().machines.get(to);
+            let is_pending = machine.is_some_and(|it| self.node.access.rego.is_pending(&it.node));
+            Some(!is_pending && !table.allows(from, to, traffic))
+        };
+        self.node.access.table().and_then(denies) == Some(true)
+    }
+
     /// The files from which this admin's next version starts.
     pub(super) fn files_to_change(self) -> Result<Arc<PolicyFiles>, CommandError> {
         self.node.membership.must_be_admin()?;
@@ -217,8 +230,75 @@ impl<'a> AccessQueries<'a> {
         Ok(files::guest_tags(&files, &guest.name, &guest.addresses()))
     }
 
+    /// Makes the checks of [`AccessCommands::sign_document`], except for that of the role. Returns
+    /// whether these files need a new version.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub fn check_version(self, files: &PolicyFiles) -> Result<bool, CommandError> {
+        if !self.needs_version(files) {
+            return Ok(false);
+        }
+        let decision = self.version(files, self.policy().history.heads())?;
+        self.must_be_delegated(&self.added_services(files))?;
+        if self.node.membership.is_admin() {
+            self.node.membership.check_decision(decision)?;
+        }
+        Ok(true)
+    }
+
+    /// The same files still need a version if it merges several, or if this node lacks the latest.
+    fn needs_version(self, files: &PolicyFiles) -> bool {
+        let policy = self.policy();
+        policy.signed.as_deref() != Some(files)
+            || policy.history.heads().len() > 1
+            || policy.is_outdated
+    }
+
+    /// The service names that `files` add to the rules.
+    fn added_services(self, files: &PolicyFiles) -> BTreeSet<Name> {
+        let known = BTreeSet::from_iter(self.policy().document.services());
+        let document = Document::parse(files::rules(files)).unwrap_or_default();
+        let added = document.services().filter(|name| !known.contains(name));
+        added.cloned().collect()
+    }
+
+    /// A user could have taken a name in advance, so a user's device needs a delegation before the
+    /// policy uses it. So does an ephemeral machine, whose claims are never attested.
+    fn must_be_delegated(self, added: &BTreeSet<Name>) -> Result<(), CommandError> {
+        let members = self.node.members();
+        let needs_delegation =
+            |node: &NodeId| members.is_user_device(node) || members.is_ephemeral(node);
+        let mut undelegated = added.iter().filter_map(|name| {
+            let ownership = self.node.naming.ownership(name, members)?;
+            let holder = &ownership.holder;
+            let lacks_it =
+                ownership.hosts.is_none() && !holder.is_delegated && needs_delegation(&holder.node);
+            lacks_it.then_some((name, holder.node))
+        });
+        let Some((first, node)) = undelegated.next() else {
+            return Ok(());
+        };
+
+        let others = undelegated.filter(|(_, other)| *other == node);
+        let mut names = BTreeSet::from_iter(others.map(|(name, _)| name.clone()));
+        names.insert(first.clone());
+        // A delegation replaces the earlier one.
+        let claims = members.claims_of(&node).into_iter();
+        names.extend(claims.flat_map(|claims| claims.services.clone()));
+        Err(CommandError::ServiceNotDelegated(
+            first.clone(),
+            members.name_of(&node),
+            names,
+        ))
+    }
+
     /// The decision that replaces the versions `parents` with these files.
     fn version(self, files: &PolicyFiles, parents: Vec<ChunkId>) -> Result<Decision, CommandError> {
+        if self.policy().files.is_none() && !files.contains_key(files::RULES) {
+            return Err(CommandError::PolicyMissing);
+        }
+
         let ledger = &self.node.members().ledger;
         let history = &self.policy().history;
         let highest = history.latest_number().max(self.node.access.required());
@@ -230,7 +310,7 @@ impl<'a> AccessQueries<'a> {
         };
         let has_base = matches!(&parents[..], [parent] if is_entry(parent));
         let difference = (has_base && !number.is_multiple_of(POLICY_SNAPSHOT_INTERVAL))
-            .then(|| files::changes(&history.merged(&parents).0, files))
+            .then(|| files::changes(&history.merged(&parents), files))
             .and_then(|changes| CompressedFiles::new(&changes));
         let all = CompressedFiles::new(files).ok_or(CommandError::PolicyTooLong)?;
 
@@ -271,6 +351,31 @@ impl<'a> AccessQueries<'a> {
             &files,
             self.node.clock.last_set_s(),
         )
+    }
+
+    /// The names that machines can get later.
+    #[must_use]
+    pub fn prospects(self, now: Instant) -> Prospects {
+        let users = self.node.ledger().verdict().users.iter();
+        let users = users.map(|(name, user)| Owner {
+            user: name.clone(),
+            groups: user.groups.iter().cloned().collect(),
+            is_approved: user.is_approved,
+        });
+
+        let sso = self.node.logins().settings();
+        let mapped = sso.provider.iter().flat_map(|provider| &provider.groups);
+        let invites = self.node.invites(now).into_iter();
+        let invites = invites.filter(|invite| invite.state.may_admit());
+        let of_workloads = sso.workloads.values().flat_map(|it| it.tag_names());
+        Prospects {
+            users: users.collect(),
+            groups: mapped.filter_map(|(_, group)| group.parse().ok()).collect(),
+            tags: invites
+                .flat_map(|it| it.terms.tags)
+                .chain(of_workloads)
+                .collect(),
+        }
     }
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an

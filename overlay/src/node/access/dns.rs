@@ -17,7 +17,7 @@ impl AccessCommands<'_> {
         let dns = self.node.access().policy().dns.clone();
 
         match &mut change {
-            Change::Add(name, _) => {
+            Change::Add(name, _) | Change::Replace(name, _) => {
                 let is_new = |name: &Name| dns.reserved_names().all(|reserved| reserved != *name);
                 if let Some(name) = name.reserved_name().filter(is_new) {
                     self.node.naming.must_be_free(&name, self.node.members())?;
@@ -33,7 +33,9 @@ impl AccessCommands<'_> {
         }
 
         let changed = change.apply(&files)?;
-        if let Change::Add(_, Value::Cname(target)) = &change {
+        if let Change::Add(_, Value::Cname(target)) | Change::Replace(_, Value::Cname(target)) =
+            &change
+        {
             self.confirm_owners(target.reserved_name().into_iter().collect(), now)?;
         }
         self.change_files(|_| changed, now).map(drop)

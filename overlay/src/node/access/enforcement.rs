@@ -153,6 +153,7 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
             guest,
             name: name.clone(),
             traffic,
+            is_https: instance.is_https(),
         });
     }
 }
@@ -275,7 +276,7 @@ fn nodes_in_front_of(party: usize, table: &Table, placement: &Placement) -> Vec<
 }
 
 fn problems(table: &Table) -> Vec<Problem> {
-    let first_failure = table.check().failures.into_iter().next();
+    let first_failure = table.first_unmet();
     let mut problems = Vec::from_iter(first_failure.map(|failure| Problem::ExpectationFails {
         failure: failure.to_string(),
     }));

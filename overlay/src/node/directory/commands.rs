@@ -84,6 +84,12 @@ impl DirectoryCommands<'_> {
 }
 
 impl DirectoryQueries<'_> {
+    /// Whether this node has a permanent record with this name and value.
+    #[must_use]
+    pub fn has_record(self, name: &AppRecordName, value: &[u8]) -> bool {
+        self.node.directory.own_app_record(name) == Some(value)
+    }
+
     /// The members that hold the soft state of all others, ordered by id; none in a small network.
     #[must_use]
     pub fn lighthouses(self) -> Vec<NodeId> {

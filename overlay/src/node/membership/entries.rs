@@ -30,6 +30,10 @@ pub(super) struct Entries {
     budget: TokenBucket,
     /// Whether we have signed entries since the last write began.
     needs_write: bool,
+    /// Whether a transaction holds that write back.
+    is_write_held: bool,
+    /// Whether an unsaved entry concerns guests. Their hosts delete them only once it is saved.
+    concerns_guests: bool,
     /// The tickets of the writes in progress, each with the number of its entries.
     writes: BTreeMap<u64, u32>,
     /// Whether entries were taken back.
@@ -58,6 +62,8 @@ impl Entries {
             cause: Cause::Command { user: None },
             budget: TokenBucket::default(),
             needs_write: false,
+            is_write_held: false,
+            concerns_guests: false,
             writes: BTreeMap::new(),
             has_failed: false,
             leaving: BTreeSet::new(),
@@ -116,6 +122,20 @@ impl Membership {
             }
             signed => signed,
         }
+    }
+
+    /// Makes the checks of [`Membership::decide`] for a command that gives access.
+    pub(crate) fn check_decision(&self, decision: Decision) -> Result<(), CommandError> {
+        self.must_have_active_owner()?;
+        let statement = Statement {
+            decision,
+            cause: self.command(),
+            through: None,
+        };
+        self.must_be_certain(&statement.cause)?;
+        let own = self.members.own_id();
+        let room = self.members.ledger.check_room(&statement, &own);
+        room.map_err(refusal)
     }
 
     /// Fails if this machine's user is blocked, unless the root key is at hand. The user could
@@ -204,10 +224,7 @@ impl Membership {
         &mut self,
         written: Result<EntryId, WriteError>,
     ) -> Result<EntryId, CommandError> {
-        let id = written.map_err(|error| match error {
-            WriteError::TooLong => CommandError::TooLong,
-            WriteError::Full => CommandError::LedgerFull,
-        })?;
+        let id = written.map_err(refusal)?;
         self.write_ledger();
         Ok(id)
     }
@@ -216,6 +233,11 @@ impl Membership {
     pub(super) fn write_ledger(&mut self) {
         self.entries.needs_write = true;
         self.members.refresh();
+    }
+
+    /// Sets whether a transaction holds the writes of the ledger back.
+    pub(crate) fn hold_writes(&mut self, is_held: bool) {
+        self.entries.is_write_held = is_held;
     }
 
     /// Notes that a write has begun, after which the file has all entries.
@@ -237,27 +259,36 @@ impl Membership {
         let Some(length) = self.entries.writes.remove(&ticket) else {
             return;
         };
-        let has_removed = written && !self.entries.leaving.is_empty();
-        if written {
-            self.release_entries(length, context);
-        } else {
-            // A later write may contain the entries, so another one must follow it.
-            self.entries.writes.clear();
-            self.entries.has_failed = true;
-            self.root_key_changes.clear();
-            self.members.ledger.discard_unsaved();
-            self.write_ledger();
+        if !written {
+            return self.take_back(context);
         }
 
+        let has_removed = !self.entries.leaving.is_empty();
+        self.release_entries(length, context);
         if !self.members.ledger.has_unsaved() {
-            self.change_root_key(context);
-            self.answer_waiting_joiners(written, context);
-            self.publish_notes(context);
-            self.review_network_key(context);
+            self.finish_writing(true, context);
             if has_removed {
                 self.hasten_epoch(context.now);
             }
         }
+    }
+
+    /// Takes our unsaved entries back.
+    pub(crate) fn take_back(&mut self, context: &mut Context<'_>) {
+        // A later write may contain the entries, so another one must follow it.
+        self.entries.writes.clear();
+        self.entries.has_failed = true;
+        self.root_key_changes.clear();
+        self.members.ledger.discard_unsaved();
+        self.write_ledger();
+        self.finish_writing(false, context);
+    }
+
+    fn finish_writing(&mut self, written: bool, context: &mut Context<'_>) {
+        self.change_root_key(context);
+        self.answer_waiting_joiners(written, context);
+        self.publish_notes(context);
+        self.review_network_key(context);
     }
 
     /// Sends our entries among the first `length` to our peers.
@@ -421,13 +452,14 @@ impl Membership {
         self.import(context);
         self.review_doubt(context);
         self.members.review_provisional();
-        if std::mem::take(&mut self.entries.needs_write) {
+        if !self.entries.is_write_held && std::mem::take(&mut self.entries.needs_write) {
             self.push(MembershipOutput::Write(StateFile::Ledger));
         }
 
         let mut changes = self.members.take_changes();
         changes.nodes.extend(self.take_due_eviction(context.now));
         if self.members.ledger.has_unsaved() {
+            self.entries.concerns_guests |= changes.guests;
             let leaving = changes
                 .nodes
                 .extract_if(.., |it| self.members.is_former(it));
@@ -438,6 +470,7 @@ impl Membership {
             }
         } else {
             changes.nodes.append(&mut self.entries.leaving);
+            changes.guests |= std::mem::take(&mut self.entries.concerns_guests);
         }
         if changes == Changes::default() {
             return;
@@ -464,6 +497,13 @@ impl Membership {
 
         self.entries.postponed_eviction = None;
         Some(node)
+    }
+}
+
+fn refusal(error: WriteError) -> CommandError {
+    match error {
+        WriteError::TooLong => CommandError::TooLong,
+        WriteError::Full => CommandError::LedgerFull,
     }
 }
 

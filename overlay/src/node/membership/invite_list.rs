@@ -108,7 +108,7 @@ impl Membership {
         self.forget_records(obsolete);
     }
 
-    /// Whether the notes must be read again at this network time. There may be a thousand for each
+    /// Whether the notes must be read again at this network time. There may be thousands for each
     /// admin.
     pub(crate) fn may_have_obsolete_notes(&self, network_s: u64) -> bool {
         self.notes_reviewed_s.is_none_or(|reviewed_s| {

@@ -231,7 +231,7 @@ impl Membership {
         context: &mut Context<'_>,
     ) -> Result<(), CommandError> {
         if request.tags.len() > TAGS_MAX {
-            return Err(CommandError::TooManyTags);
+            return Err(CommandError::TooManyTagsInInvite);
         }
         if !request.is_ephemeral || request.uses.is_some() {
             return Ok(());

@@ -24,7 +24,6 @@ impl Membership {
         let selected = self.select_approvable(selector, context)?;
         let node = selected.node;
 
-        let before = self.members.ledger.len();
         if let Some(admission) = self.missing_admission(node) {
             let decisions = self.readmission(admission, None, self.command(), context)?;
             self.decide_all(decisions, context)?;
@@ -32,9 +31,6 @@ impl Membership {
             self.accept_places(node, context)?;
         }
 
-        if self.members.ledger.len() == before {
-            return Err(CommandError::NotWaiting(selected.name));
-        }
         let name = self.members.name_of(&node);
         Ok(Selected { node, name })
     }

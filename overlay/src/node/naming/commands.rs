@@ -10,7 +10,7 @@ use crate::node::{CommandError, Selected};
 use crate::service::PublishedService;
 use ipnet::IpNet;
 use policy::routes::Change;
-use problem::RoleReason;
+use problem::{Problem, RoleReason};
 use registry::{Zone, ZoneGuest};
 use std::sync::Arc;
 use std::time::Instant;
@@ -363,6 +363,22 @@ impl NamingQueries<'_> {
     #[must_use]
     pub fn routes(self) -> Vec<RouteView> {
         self.node.naming.routes(self.node.members())
+    }
+
+    /// Whether this node advertises a route to a prefix.
+    #[must_use]
+    pub fn advertises(self, prefix: &IpNet) -> bool {
+        self.node
+            .naming
+            .is_advertised(&self.node.identity.node(), prefix)
+    }
+
+    /// Why packets to the internet are dropped, if this machine uses an exit.
+    #[must_use]
+    pub fn exit_obstacle(self, now: Instant) -> Option<Problem> {
+        self.node
+            .naming
+            .exit_obstacle(self.node.naming_context(), now)
     }
 
     /// Whether there is an exit that an admin runs or has approved.

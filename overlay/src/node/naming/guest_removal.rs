@@ -37,25 +37,7 @@ impl NamingCommands<'_> {
             return Err(CommandError::GuestElsewhere(guest.name, guest.host_name));
         }
 
-        // Tags and services refer to a guest by its name, so a new name would detach them.
-        let files = self
-            .node
-            .access()
-            .policy()
-            .files
-            .clone()
-            .unwrap_or_default();
-        let has_tags = !guest_tags(&files, &guest.name, &guest.addresses()).is_empty();
-        if has_tags
-            || self
-                .node
-                .naming()
-                .published_services()
-                .any(|service| service.guest() == Some(guest.name.as_str()))
-        {
-            return Err(CommandError::GuestNameInUse(guest.name));
-        }
-
+        self.node.naming().must_be_renamable(&guest)?;
         self.node.with_naming(
             |naming, context| naming.rename_guest(&guest.name, name, context),
             now,
@@ -64,7 +46,7 @@ impl NamingCommands<'_> {
     }
 
     /// Removes a guest of this node, or as an admin the guest of any host. The host need not be
-    /// online.
+    /// online. An admin's removal is an entry of the ledger, so it is in the log.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -75,14 +57,13 @@ impl NamingCommands<'_> {
     ) -> Result<GuestRevocation, CommandError> {
         let guest = self.node.naming().select_guest(selector)?;
         let own = self.node.identity.node();
-        if guest.host == own {
-            self.remove_guest(&guest.name, now)?;
-            return Ok(GuestRevocation { guest });
-        }
-
         let members = self.node.members();
         let host = match members.credentials(&guest.host) {
             Some(claims) if members.is_admin(&own) => claims.ipv6(),
+            Some(_) | None if guest.host == own => {
+                self.remove_guest(&guest.name, now)?;
+                return Ok(GuestRevocation { guest });
+            }
             Some(_) | None => {
                 return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
             }
@@ -113,6 +94,23 @@ impl NamingQueries<'_> {
         self.node
             .membership
             .select_guest(selector, &self.node.naming)
+    }
+
+    /// Fails if tags or services refer to a guest of this node. A new name would detach them.
+    pub(crate) fn must_be_renamable(self, guest: &ZoneGuest) -> Result<(), CommandError> {
+        let files = self
+            .node
+            .access()
+            .policy()
+            .files
+            .clone()
+            .unwrap_or_default();
+        let has_tags = !guest_tags(&files, &guest.name, &guest.addresses()).is_empty();
+        let mut services = self.published_services();
+        if has_tags || services.any(|service| service.guest() == Some(guest.name.as_str())) {
+            return Err(CommandError::GuestNameInUse(guest.name.clone()));
+        }
+        Ok(())
     }
 
     /// Whether a selector refers to a guest, and to no node.

@@ -181,7 +181,11 @@ impl Naming {
 
     /// Deletes our guests that an admin has removed. A transient one keeps its position until its
     /// program closes it.
-    pub(super) fn drop_removed_guests(&mut self, context: Context<'_>) {
+    pub(crate) fn drop_removed_guests(&mut self, context: Context<'_>) {
+        // An unsaved removal may still be taken back.
+        if self.removed_guests.is_empty() || context.members.ledger.has_unsaved() {
+            return;
+        }
         let own = context.own().ipv6();
         let removed = self
             .hosting
@@ -432,8 +436,8 @@ impl Naming {
             ));
         }
 
-        // A credential has room for only a few prefixes.
-        given.truncate(PREFIXES_MAX - claims.prefixes.len().min(PREFIXES_MAX));
+        // A host that asks for scattered addresses must not fill the ledger.
+        given.truncate(PREFIXES_MAX.saturating_sub(claims.guest_blocks().count()));
         if !given.is_empty() {
             self.outputs.push_back(NamingOutput::Grant {
                 host,

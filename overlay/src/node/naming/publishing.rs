@@ -14,15 +14,17 @@
 //! until a peer has the same records, or until it has waited long enough for a peer.
 
 use super::services::NameStatus;
+use super::services::check_record;
 use super::{Context, Naming, NamingInputs, NamingOutput, Step};
 use crate::limits::{CLAIM_CHECK_INTERVAL, CLAIM_SYNC_TIMEOUT, PUBLIC_TTL_S_MIN};
 use crate::node::Event;
 use crate::random::Random;
 use crate::service::PublishedService;
-use registry::zone::IPV4_ONLY_LABEL;
+use registry::zone::{CHECKED_LABEL, IPV4_ONLY_LABEL};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::record::{Content, TTL_S_MAX, key_of_claim, key_of_service};
+use wire::service::HealthCheck;
 use wire::service::{Sharing, Version};
 use wire::{Kind, Name, NodeId, Record};
 
@@ -41,8 +43,10 @@ pub(super) struct PublishedServices {
 pub(super) struct LocalInstance {
     pub(super) published: PublishedService,
     pub(super) is_healthy: bool,
-    /// Whether its record has [`IPV4_ONLY_LABEL`].
+    /// Whether its server listens only on IPv4.
     pub(super) is_ipv4_only: bool,
+    /// The labels of its record, from [`labels_of`].
+    pub(super) labels: BTreeMap<String, String>,
     /// Whether it was published at run time, and is therefore written and restored after a restart.
     pub(super) is_written: bool,
     /// When to renew its lease; `None` signs one at the next review.
@@ -61,6 +65,7 @@ impl PublishedServices {
             (
                 key,
                 LocalInstance {
+                    labels: labels_of(&published, false),
                     published,
                     is_healthy: true,
                     is_ipv4_only: false,
@@ -365,7 +370,7 @@ impl Naming {
             let ttl_s = offered.published.ttl_s.max(ttl_s_min);
             let key = key_of_service(node, name, version);
             let content = content_of(node, published, offered.is_healthy);
-            let labels = labels_of(published, offered.is_ipv4_only);
+            let labels = offered.labels.clone();
 
             let is_unchanged = |record: &Record| {
                 let body = record.body();
@@ -465,12 +470,21 @@ pub(super) fn content_of(node: NodeId, published: &PublishedService, is_healthy:
     }
 }
 
-/// The labels of an instance's record.
+/// The labels of an instance's record: those of the user, and ours as far as they leave room.
 pub(super) fn labels_of(
     published: &PublishedService,
     is_ipv4_only: bool,
 ) -> BTreeMap<String, String> {
+    let ours = [
+        (IPV4_ONLY_LABEL, is_ipv4_only),
+        (CHECKED_LABEL, published.health != HealthCheck::None),
+    ];
     let mut labels = published.labels.clone();
-    labels.extend(is_ipv4_only.then(|| (IPV4_ONLY_LABEL.to_owned(), true.to_string())));
+    for (label, _) in ours.into_iter().filter(|(_, applies)| *applies) {
+        labels.insert(label.to_owned(), true.to_string());
+        if check_record(published, labels.clone()).is_err() {
+            labels.remove(label);
+        }
+    }
     labels
 }

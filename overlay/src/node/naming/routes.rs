@@ -94,7 +94,9 @@ pub(super) struct Subnets {
     /// The exits that the owner has chosen, and the one in use, whether it is available or not.
     exit_choice: Option<ExitChoice>,
     exit: Option<NodeId>,
-    /// The chosen exits through which the access policy allows this machine nothing.
+    /// The exit through which a packet from the internet has last arrived, and when.
+    exit_traffic: Option<(NodeId, Instant)>,
+    /// The exits through which the access policy allows this machine nothing.
     forbidden_exits: BTreeSet<NodeId>,
     consent: Consent,
     /// The state of all approved prefixes.

@@ -6,6 +6,7 @@ use crate::service::PublishedService;
 use crate::state::{self, StateFile};
 use ed25519_dalek::SigningKey;
 use registry::limits::OWNER_SERVICES_MAX;
+use std::collections::BTreeMap;
 use std::time::Instant;
 use wire::record::{
     LabelError, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, check_labels, key_of_claim,
@@ -68,7 +69,10 @@ pub enum PublishError {
     #[error("the name, version and labels are too long in total: shorten the labels")]
     TooLong,
     /// The quota of this node or of the network is exhausted.
-    #[error("there are too many services: remove some; they still count for two hours")]
+    #[error(
+        "a machine can publish at most {OWNER_SERVICES_MAX} services: remove some; they still \
+         count for two hours"
+    )]
     TooMany,
     /// This node does not publish a service with this name and version.
     #[error("this machine does not publish {0}")]
@@ -100,9 +104,12 @@ impl Naming {
         self.check_service(&published, context)?;
         // The program that runs a guest publishes its services again after a restart.
         let is_written = published.guest().is_none();
+        let before = self.encode_services();
         self.offer(published, is_written, now);
-        self.outputs
-            .push_back(NamingOutput::Write(StateFile::Services));
+        if !is_written || self.encode_services() != before {
+            self.outputs
+                .push_back(NamingOutput::Write(StateFile::Services));
+        }
         Ok(())
     }
 
@@ -175,12 +182,14 @@ impl Naming {
         is_ipv4_only: bool,
         now: Instant,
     ) {
-        if let Some(offered) = self.publishing.offered.get_mut(&(name.clone(), version.cloned()))
+        if let Some(offered) = self
+            .publishing
+            .offered
+            .get_mut(&(name.clone(), version.cloned()))
             && offered.is_ipv4_only != is_ipv4_only
-            // The user's labels may leave no room for ours.
-            && check_record(&offered.published, is_ipv4_only).is_ok()
         {
             offered.is_ipv4_only = is_ipv4_only;
+            offered.labels = labels_of(&offered.published, is_ipv4_only);
             self.review_services(now);
         }
     }
@@ -219,6 +228,7 @@ impl Naming {
             .get(&key)
             .is_none_or(|offered| offered.is_healthy);
         let offered = LocalInstance {
+            labels: labels_of(&published, false),
             published,
             is_healthy,
             is_ipv4_only: false,
@@ -253,7 +263,7 @@ impl Naming {
         if !(TTL_S_MIN..=TTL_S_MAX).contains(ttl_s) {
             return Err(PublishError::Ttl);
         }
-        check_record(published, false)?;
+        check_record(published, published.labels.clone())?;
         if matches!(sharing, Sharing::Nodes(nodes) if nodes.len() > SHARED_NODES_MAX) {
             return Err(PublishError::TooManyShared);
         }
@@ -306,8 +316,10 @@ impl Naming {
 }
 
 /// Checks that the labels of an instance are valid, and that its record is not too long.
-fn check_record(published: &PublishedService, is_ipv4_only: bool) -> Result<(), PublishError> {
-    let labels = labels_of(published, is_ipv4_only);
+pub(super) fn check_record(
+    published: &PublishedService,
+    labels: BTreeMap<String, String>,
+) -> Result<(), PublishError> {
     check_labels(&labels)?;
     // Any key will do, because all ids and all signatures have the same length.
     let key = SigningKey::from_bytes(&[1; 32]);

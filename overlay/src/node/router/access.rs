@@ -114,14 +114,14 @@ impl Node {
             self.naming_mut().reserve_names();
         }
 
-        let mut exits = self.naming.exit_candidates(self.membership.members());
-        exits.retain(|exit| {
-            self.access
-                .table()
-                .is_some_and(|it| !it.allows_exit(own, *exit))
-        });
-        self.naming
-            .handle_forbidden_exits(exits.into_iter().collect());
+        let table = self.access.table();
+        let is_forbidden = |exit: &NodeId| {
+            table.is_some_and(|it| {
+                it.internet_behind(*exit).is_some() && !it.allows_exit(own, *exit)
+            })
+        };
+        let forbidden = self.naming.offered_exits().filter(is_forbidden).collect();
+        self.naming.handle_forbidden_exits(forbidden);
 
         let peers = &self.transport.peers;
         // Rego documents are evaluated for the peers that have a session.

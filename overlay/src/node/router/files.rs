@@ -7,7 +7,6 @@
 //! crash must not lose them.
 
 use crate::limits::{PERSIST_RETRY, REWRITE_BYTES_PER_SECOND, REWRITE_PAUSE_MAX};
-use crate::node::open::required_policy;
 use crate::node::{Node, Output, Params};
 use crate::state::{self, Leases, StateFile, StoredLedger, encode_leases};
 use ledger::Ledger;
@@ -59,6 +58,11 @@ impl StateFiles {
 
     fn size_of(&self, file: StateFile) -> usize {
         self.sizes.get(&file).copied().unwrap_or(0)
+    }
+
+    /// Makes the next write of a file replace it, instead of appending to it.
+    pub(in crate::node) fn replace_next_time(&mut self, file: StateFile) {
+        self.sizes.remove(&file);
     }
 
     /// Schedules a write, unless there is an earlier one.
@@ -224,14 +228,14 @@ impl Node {
             self.files.write_by(file, now + PERSIST_RETRY);
         }
         if !written && self.membership.waits_for(ticket) {
-            // Entries are taken back, and a version of the policy may be among them.
-            self.files.sizes.remove(&StateFile::Ledger);
-            self.access
-                .require(required_policy(&self.members().network));
+            self.expect_entries_taken_back();
         }
         self.with_membership(
             |membership, context| membership.handle_written(ticket, written, context),
             now,
         );
+        if written && file == Some(StateFile::Ledger) {
+            self.with_naming(|naming, context| naming.drop_removed_guests(context), now);
+        }
     }
 }

@@ -60,6 +60,7 @@ impl Node {
 
     /// Does the work of naming that is due, step by step.
     pub(in crate::node) fn run_naming(&mut self, now: Instant) {
+        self.naming.review_exit_traffic(&self.transport.peers, now);
         let mut is_due = self.naming.is_due(now);
         while is_due {
             let facts = NamingInputs {

@@ -397,14 +397,8 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     assert!(!reaches(&mut lab, 0, 2));
     assert!(holds_a_version(&lab, 2));
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
-    assert!(
-        !reaches(&mut lab, 0, 2),
-        "the held version must still restrict the new one"
-    );
-
-    lab.command(0, |node, now| node.dismiss(&[], now)).unwrap();
-    lab.run(SECOND);
-    assert!(reaches(&mut lab, 0, 2));
+    assert!(reaches(&mut lab, 0, 2), "a later rule must apply");
+    assert!(!reaches(&mut lab, 2, 0));
 }
 
 #[test]
@@ -413,12 +407,12 @@ fn no_setting_that_an_admin_changes_spreads_its_hold() {
     let phone = super::guest::request("phone", 1, None);
     lab.command(2, |node, now| node.naming_mut().add_guest(phone, now))
         .unwrap();
+    let rules = only(&["node:a", "node:c"]);
+    publish(&mut lab, 0, &rules).unwrap();
     lab.run(5 * SECOND);
     isolate(&mut lab, 0);
     publish(&mut lab, 1, &only(&[])).unwrap();
     lab.command(0, |node, now| node.demote("b", now)).unwrap();
-    let rules = only(&["node:a", "node:c"]);
-    publish(&mut lab, 0, &rules).unwrap();
     heal(&mut lab);
 
     // The member has applied the void version, and now becomes an admin.

@@ -679,7 +679,7 @@ fn unroutable_prefixes_cannot_be_approved() {
 }
 
 #[test]
-fn route_approvals_stop_at_the_credential_size_limit() {
+fn route_approvals_stop_at_their_limit() {
     let mut lab = Lab::with(&["b"]);
     let names: Vec<_> = (0..8)
         .map(|n| format!("service-{n}").parse().unwrap())
@@ -699,7 +699,7 @@ fn route_approvals_stop_at_the_credential_size_limit() {
             refused,
             CommandError::TooManyRoutes(router.parse().unwrap())
         );
-        assert!((2..=8).contains(&routed), "{router}: {routed}");
+        assert_eq!(routed, wire::record::SUBNETS_MAX, "{router}");
         lab.run(2 * SECOND);
         let known = lab.machines[1].node.naming().routes().into_iter();
         let of_router = known.filter(|view| view.routers.iter().any(|r| r.name.as_str() == router));

@@ -115,8 +115,12 @@ fn a_void_admission_waits_for_an_approval() {
     assert!(reaches(&mut lab, late, MEMBER) && reaches(&mut lab, FOUNDER, late));
     assert_no_problems(&lab);
 
-    let again = lab.command(FOUNDER, |node, now| node.approve("late", now));
-    assert_eq!(again, Err(CommandError::NotWaiting(name("late"))));
+    let (before, after) = lab.command(FOUNDER, |node, now| {
+        let before = node.ledger().len();
+        node.approve("late", now).unwrap();
+        (before, node.ledger().len())
+    });
+    assert_eq!(after, before, "a second approval must sign nothing");
 }
 
 #[test]

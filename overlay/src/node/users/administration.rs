@@ -34,7 +34,8 @@ struct Target {
 }
 
 impl UserCommands<'_> {
-    /// Adds a user without devices. `limit` replaces [`ledger::limits::DEVICES_PER_USER`].
+    /// Adds a user without devices, unless there is one with these groups and this limit. `limit`
+    /// replaces [`ledger::limits::DEVICES_PER_USER`].
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
@@ -46,8 +47,15 @@ impl UserCommands<'_> {
         now: Instant,
     ) -> Result<UserOutcome, CommandError> {
         self.node.membership.must_be_admin()?;
-        if self.node.ledger().user(name).is_some() {
-            return Err(CommandError::UserExists(name.clone()));
+        if let Some(user) = self.node.ledger().user(name) {
+            // The name of a user from a login may be another person's.
+            let is_same = user.is_approved
+                && groups.iter().all(|group| user.groups.contains(group))
+                && limit.is_none_or(|limit| limit == user.limit);
+            if !is_same {
+                return Err(CommandError::UserExists(name.clone()));
+            }
+            return self.change(name, vec![], now);
         }
         if self.node.ledger().has_had_user(name) {
             return Err(CommandError::FormerUser(name.clone()));
@@ -115,8 +123,33 @@ impl UserCommands<'_> {
         limit: u16,
         now: Instant,
     ) -> Result<UserOutcome, CommandError> {
-        let is_needed = self.decided(name)?.limit != limit;
-        let changes = Vec::from_iter(is_needed.then_some(UserChange::Limit(limit)));
+        self.edit(name, &[], &[], Some(limit), now)
+    }
+
+    /// Changes the groups of a user, and with `limit` does the same as [`UserCommands::set_limit`].
+    ///
+    /// # Errors
+    /// [`CommandError`]; the state is unchanged.
+    pub fn edit(
+        &mut self,
+        name: &Name,
+        add: &[Name],
+        remove: &[Name],
+        limit: Option<u16>,
+        now: Instant,
+    ) -> Result<UserOutcome, CommandError> {
+        let user = self.decided(name)?;
+        let mut groups = self.node.users().view(name, now)?.groups;
+        let joined = Vec::from_iter(add.iter().filter(|it| !groups.contains(it)).cloned());
+        groups.retain(|it| !remove.contains(it));
+        if !joined.is_empty() && groups.len() + joined.len() > GROUPS_PER_USER_MAX {
+            return Err(CommandError::TooManyGroups(name.clone()));
+        }
+
+        let left = remove.iter().filter(|it| user.groups.contains(it)).cloned();
+        let mut changes = Vec::from_iter(left.map(UserChange::LeaveGroup));
+        changes.extend(joined.into_iter().map(UserChange::JoinGroup));
+        changes.extend(limit.filter(|it| *it != user.limit).map(UserChange::Limit));
         self.change(name, changes, now)
     }
 

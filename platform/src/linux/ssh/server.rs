@@ -54,11 +54,12 @@ pub fn server() -> Option<Server> {
 }
 
 /// Makes sshd trust `authority`, and ask this program about each of its certificates. The program
-/// gets `arguments`, and then the account, its ID and the certificate in base64.
+/// gets `arguments`, and then the account, its ID and the certificate in base64. Returns whether
+/// that has changed a file.
 ///
 /// # Errors
 /// A sentence with a solution. sshd is then as it was.
-pub fn enable(network: &str, authority: &str, arguments: &[String]) -> Result<()> {
+pub fn enable(network: &str, authority: &str, arguments: &[String]) -> Result<bool> {
     let _lock = lock()?;
     let before = effective_options()?;
     require_no_rival(network, &before)?;
@@ -78,7 +79,9 @@ pub fn enable(network: &str, authority: &str, arguments: &[String]) -> Result<()
         }
         return Err(error);
     }
-    reload(&before)
+    reload(&before)?;
+    let mut pairs = files.iter().zip(&earlier);
+    Ok(pairs.any(|((_, text), (_, earlier))| earlier.as_ref() != Some(text)))
 }
 
 /// Undoes [`enable`]. Returns whether there was anything to undo. Open sessions stay.

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Error, Result, anyhow, bail, ensure};
+use anyhow::{Error, Result, anyhow, bail};
 
 use super::{GUARD, Systemd, UNIT, UNIT_FOLDERS};
 use crate::linux::ssh::client_files;
@@ -78,21 +78,26 @@ const FILES: [(&str, &str); 7] = [
 ];
 
 /// Installs the service for the command at `binary` and the daemon beside it, or updates an earlier
-/// installation. Returns the paths of the installed files. Starts nothing.
+/// installation. Returns the paths of the files that it has changed. Starts nothing.
 ///
 /// # Errors
 /// A sentence with a solution. Files that we did not install are never changed.
 pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     installed_files(root)?;
     remove_obsolete(root)?;
+    let mut changed = vec![];
     for (path, packaged) in FILES {
         let comment = if path == POLKIT { "//" } else { "#" };
         let daemon = quoted(&daemon_beside(binary));
         let text = packaged.replace(PACKAGED_COMMAND, &format!("={} ", quoted(binary)));
         let text = text.replace(PACKAGED_DAEMON, &format!("={daemon} "));
         let path = root.join(path);
-        durable::install(&path, &format!("{comment} {MARK}\n{text}"))
-            .map_err(|error| unusable(&path, &error))?;
+        let text = format!("{comment} {MARK}\n{text}");
+        if fs::read_to_string(&path).is_ok_and(|present| present == text) {
+            continue;
+        }
+        durable::install(&path, &text).map_err(|error| unusable(&path, &error))?;
+        changed.push(path);
     }
 
     let systemd = Systemd::at(root);
@@ -109,7 +114,7 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
     if systemd.has_booted() {
         systemd.run("systemctl", &["daemon-reload"])?;
     }
-    Ok(FILES.map(|(path, _)| root.join(path)).into())
+    Ok(changed)
 }
 
 /// Stops all nodes that run as services, and removes the files that `install` created. Returns
@@ -119,7 +124,9 @@ pub(crate) fn install(root: &Path, binary: &Path) -> Result<Vec<PathBuf>> {
 /// A sentence with a solution. Files that were not reached are kept.
 pub fn uninstall(root: &Path) -> Result<Vec<PathBuf>> {
     let mut ours = installed_files(root)?;
-    ensure!(!ours.is_empty(), "the service is not installed");
+    if ours.is_empty() {
+        return Ok(ours);
+    }
     if root == Path::new("/") {
         ssh::disable()?;
     }

@@ -164,10 +164,10 @@ fn uninstalling_removes_only_the_installed_files() {
             "systemctl daemon-reload"
         ]
     );
-    assert_eq!(
-        install(machine.root(), Path::new(BINARY)).unwrap(),
-        installed,
-        "a second installation must give the same result"
+    let again = install(machine.root(), Path::new(BINARY)).unwrap();
+    assert!(
+        again.is_empty(),
+        "a second installation must change nothing"
     );
 
     let wanted = machine.root().join(super::WANTED_AT_BOOT);
@@ -198,10 +198,7 @@ fn uninstalling_removes_only_the_installed_files() {
         fs::remove_file(wanted.join(name)).unwrap();
     }
     assert_eq!(machine.etc(), before);
-    assert_eq!(
-        uninstall(machine.root()).unwrap_err().to_string(),
-        "the service is not installed"
-    );
+    assert!(uninstall(machine.root()).unwrap().is_empty());
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub fn server() -> Option<Server> {
 ///
 /// # Errors
 /// Always.
-pub fn enable(_network: &str, _authority: &str, _arguments: &[String]) -> Result<()> {
+pub fn enable(_network: &str, _authority: &str, _arguments: &[String]) -> Result<bool> {
     bail!(REFUSAL)
 }
 

@@ -170,7 +170,6 @@ pub fn uninstall(_root: &Path) -> Result<Vec<PathBuf>> {
         .keys()?
         .filter_map(|key| Some(key.strip_prefix(PREFIX)?.to_owned()))
         .collect();
-    ensure!(!networks.is_empty(), "the service is not installed");
     for network in &networks {
         disable(network)?;
         open(network, ServiceAccess::DELETE)

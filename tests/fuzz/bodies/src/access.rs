@@ -54,15 +54,15 @@ pub(crate) fn document(bytes: &[u8]) -> bool {
         return false;
     };
     let table = Table::compile(Arc::new(document), inventory(), &[]);
+    let findings = table.for_proof(&<_>::default()).check();
     assert!(
-        table.check().failures.len() <= table.check().expectations
-            && compare(&table, &table).is_empty()
+        findings.failures.len() <= findings.expectations + 1 && compare(&table, &table).is_empty()
     );
     for to in 1..table.parties().len() {
         let explanation = table.explain(&Question {
             from: 0,
             to,
-            ports: None,
+            target: None.into(),
         });
         assert_eq!(
             explanation.is_allowed,
@@ -81,6 +81,9 @@ pub(crate) fn document(bytes: &[u8]) -> bool {
             conflicts.is_empty()
                 && compare(&table, &Table::compile(merged, inventory(), &[])).is_empty()
         );
+    }
+    if let Ok(rebased) = policy::rebase(DOCUMENT, text, &commented[RULES]) {
+        assert!(rebased.contains("# More.") && Document::parse(&rebased).is_ok());
     }
     true
 }

@@ -11,7 +11,7 @@ use crate::variables::Variables;
 
 pub(super) fn parse(path: &Path) -> Result<Value> {
     let invalid = || format!("{} is not valid YAML", path.display());
-    let mut tree = serde_norway::from_slice(&super::read(path)?).with_context(invalid)?;
+    let mut tree = serde_norway::from_str(&super::read_text(path)?).with_context(invalid)?;
     apply_merge_keys(&mut tree).with_context(invalid)?;
     Ok(tree)
 }

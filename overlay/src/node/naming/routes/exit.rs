@@ -6,13 +6,15 @@
 
 use super::routers::is_clearly_nearer;
 use super::{Context, Naming};
-use crate::limits::EXITS_MAX;
+use crate::limits::{EXIT_TRAFFIC_MEMORY, EXITS_MAX};
 use crate::members::Members;
 use crate::node::Event;
 use crate::peer::{Peer, PeerState};
+use crate::peers::Peers;
 use crate::tables::{ByFamily, Routes};
 use problem::{ExitAbsence, Problem, RoleReason};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::time::Instant;
 use wire::record::AdvertisedRoute;
@@ -78,7 +80,9 @@ pub struct ExitView {
     pub is_chosen: bool,
     /// Whether this machine would use it if the one in use failed.
     pub is_standby: bool,
-    /// Why it cannot forward.
+    /// Whether a packet from the internet has recently arrived through it.
+    pub is_in_use: bool,
+    /// Why it cannot forward for this machine.
     pub problem: Option<Problem>,
 }
 
@@ -125,6 +129,23 @@ impl Naming {
             || matches!(&self.subnets.exit_choice, Some(ExitChoice::Ordered(nodes)) if nodes.contains(node))
     }
 
+    /// The nodes that advertise themselves as exits, including this one.
+    pub(crate) fn offered_exits(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.subnets.offers.keys().copied();
+        nodes.filter(|node| self.is_exit(node))
+    }
+
+    /// Notes whether packets from the internet have arrived since the last call. Keepalives to the
+    /// exit wake the node often enough.
+    pub(crate) fn review_exit_traffic(&mut self, peers: &Peers, now: Instant) {
+        let exit = self.subnets.exit.and_then(|node| peers.get(&node));
+        if let Some(exit) = exit.filter(|it| it.shared.has_internet_packet.swap(false, Relaxed)) {
+            self.subnets.exit_traffic = Some((exit.node, now));
+        }
+        let is_old = |(_, at): &mut (NodeId, Instant)| now >= *at + EXIT_TRAFFIC_MEMORY;
+        self.subnets.exit_traffic.take_if(is_old);
+    }
+
     pub(crate) fn handle_forbidden_exits(&mut self, exits: BTreeSet<NodeId>) {
         self.routes_are_old |= exits != self.subnets.forbidden_exits;
         self.subnets.forbidden_exits = exits;
@@ -151,8 +172,7 @@ impl Naming {
         let is_fastest = self.subnets.exit_choice == Some(ExitChoice::Fastest);
         let merit = |peer: &Peer| {
             let name = context.members.name_of(&peer.node);
-            let is_faulty = self.exit_fault(&peer.node, &name).is_some()
-                || self.subnets.forbidden_exits.contains(&peer.node);
+            let is_faulty = self.exit_fault(&peer.node, &name).is_some();
             let round_trip = peer.paths.expected_round_trip().filter(|_| is_fastest);
             let is_recovering = self.is_recovering(&peer.node, self.subnets.exit);
             let doubt = 2 * u8::from(is_faulty) + u8::from(is_recovering);
@@ -236,12 +256,7 @@ impl Naming {
 
     pub(crate) fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
         let own = context.own().node;
-        let others = self
-            .subnets
-            .offers
-            .keys()
-            .filter(|node| **node != own && self.is_exit(node));
-        let mut nodes: BTreeSet<NodeId> = others.copied().collect();
+        let mut nodes = BTreeSet::from_iter(self.offered_exits().filter(|node| *node != own));
         let candidates = self.exit_candidates(context.members);
         nodes.extend(&candidates);
         nodes.extend(self.subnets.exit);
@@ -262,7 +277,11 @@ impl Naming {
             let name = own.name.to_string();
             return Some(Problem::ExitNotApproved { name });
         }
+        self.exit_obstacle(context, now)
+    }
 
+    /// The reason why our own packets to the internet are being dropped.
+    pub(crate) fn exit_obstacle(&self, context: Context<'_>, now: Instant) -> Option<Problem> {
         self.subnets.exit_choice.as_ref()?;
         let Some(ExitView {
             node,
@@ -279,7 +298,7 @@ impl Naming {
             ExitState::Reached => return problem,
             // Each start and each wake-up begins with a handshake.
             ExitState::Silent if context.peers.get(&node).is_some_and(is_connecting) => {
-                return None;
+                return problem;
             }
             ExitState::Idle | ExitState::Silent => ExitAbsence::Silent,
             ExitState::NotOffered => ExitAbsence::NotOffered,
@@ -311,10 +330,14 @@ impl Naming {
             ExitState::Silent
         };
 
+        let has_traffic = self.subnets.exit_traffic.is_some_and(|it| it.0 == node)
+            || peer.is_some_and(|it| it.shared.has_internet_packet.load(Relaxed));
         let name = context.members.name_of(&node);
+        let problem = self.exit_fault(&node, &name);
         ExitView {
             node,
-            problem: self.exit_fault(&node, &name),
+            is_in_use: is_chosen && has_traffic && state == ExitState::Reached && problem.is_none(),
+            problem,
             name,
             state,
             families: self.families_of(&node),

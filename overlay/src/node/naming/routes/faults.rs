@@ -78,9 +78,14 @@ impl Naming {
         })
     }
 
-    /// The problem if the exit `name` cannot forward an address family. Many networks have no IPv6,
-    /// so a missing route for it is normal.
+    /// The problem if the exit `name` may not forward for us, or cannot forward an address family.
+    /// Many networks have no IPv6, so a missing route for it is normal.
     pub(super) fn exit_fault(&self, node: &NodeId, name: &Name) -> Option<Problem> {
+        if self.subnets.forbidden_exits.contains(node) {
+            let exit = name.to_string();
+            return Some(Problem::ExitDenied { exit });
+        }
+
         let exits = self
             .subnets
             .offers

@@ -1,0 +1,260 @@
+//! Every command that changes something is whole or absent, says which, and can be repeated.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, await_output, wait_until, words};
+use serde_json::Value;
+
+const COMMANDS: &str = include_str!("../../../docs/reference/commands.md");
+
+/// Commands of the admin `a`, in an order in which each changes something. `DIR` is a folder with
+/// the files that they read, and `NET` is the first half of a mesh address.
+const CHANGES: &[&str] = &[
+    "policy set DIR/access.toml",
+    "rename b nas",
+    "assign nas NET.0.77",
+    "tag nas server",
+    "tag nas --add backup",
+    "promote nas",
+    "demote nas",
+    "delegate nas mail",
+    "dns add docs A NET.0.77",
+    "dns add docs CNAME nas --replace",
+    "dns remove docs",
+    "dns forward corp.example nas",
+    "publish web --port 8080",
+    "services remove web",
+    "record put notes/door open",
+    "record remove notes/door",
+    "guest remove phone",
+    "route advertise 192.168.9.0/24",
+    "route approve a 192.168.9.0/24",
+    "route prefer 192.168.9.0/24 a",
+    "route remove 192.168.9.0/24",
+    "exit offer",
+    "exit approval required",
+    "exit approve c",
+    "exit remove",
+    "exit use c",
+    "exit use none",
+    "broadcast on",
+    "invite provisional off",
+    "invite remove INVITE",
+    "user add ana --group ops",
+    "user limit ana 3",
+    "user suspend ana",
+    "user resume ana",
+    "user assign ana c",
+    "user unassign c",
+    "group add dev ana",
+    "group remove dev ana",
+    "user remove ana",
+    "revoke c",
+    "approve c",
+    "set dns.short_names off",
+    "unset dns.short_names",
+    "debug on",
+    "debug off",
+    "trust --export DIR/home.crt",
+    "install --root DIR/root",
+    "uninstall --root DIR/root",
+];
+/// Commands whose every call creates something new.
+const CREATIONS: &[&str] = &[
+    "invite",
+    "guest add tablet",
+    "guest renew tablet",
+    "ca replace",
+];
+/// Commands for something that has never existed.
+const MISTAKES: &[&str] = &[
+    "rename nosuch other",
+    "tag nosuch server",
+    "revoke nosuch",
+    "revoke nas nosuch",
+    "approve nosuch",
+    "dns remove nosuch",
+    "services remove nosuch",
+    "record remove notes/nosuch",
+    "guest remove nosuch",
+    "route remove 192.168.77.0/24",
+    "invite remove aaaaaaaa",
+    "user remove nosuch",
+    "user suspend nosuch",
+    "group add dev nosuch",
+    "sso workload remove nosuch",
+    "dismiss aaaaaaaa",
+];
+/// Commands that change nothing. A name covers the subcommands that no other list has.
+const READERS: &str = "status, machines, services, ip, ping, get, log, can, peers, top, web, metrics, \
+    doctor, netcheck, why, speedtest, bug-report, forward, nc, whois, dht-node, completions, version, \
+    invite list, network list, network link, network status, dns list, ca show, guest list, route list, \
+    exit list, policy show, policy test, policy status, policy log, user list, group list, sso show, \
+    sso link, ssh check, ssh config, record get, record list, record watch";
+/// Changing commands that need more than this lab, such as an identity provider or an open network.
+const NOT_TRIED: &str = "up, join, reload, down, leave, cert, rotate-key, login, network open, \
+    network close, network limit, ca extend, policy edit, recovery, user approve, user link, \
+    user unlink, sso set, sso confirm, sso remove, sso workload set, ssh enable, ssh disable";
+
+/// An admin with a disk of its own.
+struct Admin<'a> {
+    machine: &'a Machine,
+    disk: OwnDisk,
+    /// The placeholders in commands, and their values.
+    values: Vec<(&'static str, String)>,
+}
+
+impl Admin<'_> {
+    fn launch(&self, line: &str) -> netns_tests::Process {
+        let values = self.values.iter();
+        let line = values.fold(line.to_owned(), |line, (name, value)| {
+            line.replace(name, value)
+        });
+        let wrap = self.disk.wrap();
+        self.machine
+            .launch(&wrap.each_ref().map(String::as_str), &words(&line), None)
+    }
+
+    fn json(&self, line: &str) -> Value {
+        reply(&self.launch(line).done(DEADLINE))
+    }
+
+    fn text(&self, line: &str, field: &str) -> String {
+        let reply = self.json(line);
+        reply[field]
+            .as_str()
+            .unwrap_or_else(|| panic!("{line}: {reply}"))
+            .to_owned()
+    }
+}
+
+/// The JSON of a command. It has an error with a code if, and only if, the command has failed.
+fn reply(done: &Done) -> Value {
+    let reply: Value = serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
+    let has_failed = done.code != Some(0);
+    assert_eq!(
+        [reply["error"].is_string(), reply["code"].is_string()],
+        [has_failed; 2],
+        "{done:?}"
+    );
+    reply
+}
+
+#[test]
+fn every_change_is_whole_or_absent_and_can_be_repeated() {
+    let lab = Lab::new();
+    let [a, b, c] = ["a", "b", "c"].map(|name| lab.machine(name));
+    let mut admin = Admin {
+        machine: &a,
+        disk: OwnDisk::new(&a),
+        values: vec![],
+    };
+    let [first, second, ..] = a.adopt(admin.launch("up --node-name a")).v4.octets();
+    for member in [&b, &c] {
+        member.join(&admin.text("invite", "invite"));
+    }
+    c.json(&["exit", "offer"]);
+    admin.text("guest add phone", "configuration");
+    wait_until("a knows the exit", DEADLINE, || {
+        (admin.json("exit list")["exits"][0]["node"] == "c").then_some(())
+    });
+    fs::write(
+        a.folder().join("access.toml"),
+        "# Ours.\ndefault = \"allow\"\n",
+    )
+    .unwrap();
+    admin.values = vec![
+        ("DIR", a.folder().display().to_string()),
+        ("NET", format!("{first}.{second}")),
+        ("INVITE", admin.text("invite", "id")),
+    ];
+
+    let mut faults = vec![];
+    let mut refusals = 0;
+    for line in CHANGES.iter().chain(CREATIONS) {
+        admin.disk.fill(&a);
+        let mut first = admin.json(line);
+        admin.disk.make_room(&a);
+
+        // A command that has failed must have left all of its work to the next one.
+        if first["error"].is_string() {
+            refusals += 1;
+            first = admin.json(line);
+        }
+        if first["changed"] != true {
+            faults.push(format!("{line}: {first}"));
+        }
+        let repeated = CHANGES.contains(line).then(|| admin.json(line));
+        if let Some(repeated) = repeated.filter(|it| it["changed"] != false) {
+            faults.push(format!("{line}, repeated: {repeated}"));
+        }
+    }
+    for line in MISTAKES {
+        let reply = admin.json(line);
+        if reply["code"] != "not-found" {
+            faults.push(format!("{line}: {reply}"));
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+    assert!(
+        refusals > CHANGES.len() / 2,
+        "the disk must be full: {refusals} refusals"
+    );
+    await_output(&b, "machines show nas", "backup");
+}
+
+#[test]
+fn no_command_is_missing_from_these_lists() {
+    let (of_vpn, _) = COMMANDS.split_once("\n## Add-ons").unwrap();
+    let headings = of_vpn
+        .lines()
+        .filter_map(|line| line.split_once("### hopmesh "));
+    let all = Vec::from_iter(headings.map(|(_, command)| command));
+
+    let begins = |long: &str, short: &str| format!("{long} ").starts_with(&format!("{short} "));
+    let is_listed = |command: &&&str| {
+        let mut tried = CHANGES.iter().chain(CREATIONS).chain(MISTAKES);
+        let mut others = READERS.split(", ").chain(NOT_TRIED.split(", "));
+        tried.any(|line| begins(line, command))
+            || others.any(|name| begins(command, name) || begins(name, command))
+    };
+    let missing = Vec::from_iter(all.iter().filter(|it| !is_listed(it)));
+    assert!(all.len() > 100 && missing.is_empty(), "{missing:?}");
+}
+
+#[test]
+fn five_hundred_commands_at_once_succeed_or_have_no_effect() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    a.up();
+    a.allow_everything();
+
+    // All start when the pipe closes, and each writes its reply to a file of its own.
+    let script = format!(
+        "cd {}; sleep 3 | {{ exec 3<&0; for i in $(seq 500); do \
+           (read -r _ <&3; exec {} --state-dir {} --json user add u$i --no-invite >u$i.json 2>&1) & \
+         done; wait; }}",
+        a.folder().display(),
+        netns_tests::hopmesh().display(),
+        a.state_dir().display(),
+    );
+    let _ = a.start(&["bash", "-c", &script]).done(6 * DEADLINE).ok();
+
+    let names = (1..=500).map(|number| format!("u{number}"));
+    let has_succeeded = |name: &String| {
+        let text = fs::read_to_string(a.folder().join(format!("{name}.json"))).unwrap();
+        let has_succeeded = text.contains(r#""changed":true"#);
+        assert!(
+            has_succeeded || text.contains(r#""code":"resource-exhausted""#),
+            "{text}"
+        );
+        has_succeeded
+    };
+    let added = BTreeSet::from_iter(names.filter(has_succeeded));
+    let listed = a.json(&["user", "list"]);
+    let listed = listed["users"].as_array().unwrap().iter();
+    let listed = BTreeSet::from_iter(listed.map(|it| it["name"].as_str().unwrap().to_owned()));
+    assert_eq!(listed, added);
+    assert!(added.len() > 250, "{}", added.len());
+}
