@@ -97,6 +97,14 @@ export class Tab {
     });
   }
 
+  // Waits until the page has none of these texts.
+  async miss(...texts) {
+    await eventually(async () => {
+      const shown = await this.page.locator("body").innerText();
+      texts.forEach((text) => assert(!shown.includes(text), `"${text}" in:\n${shown}`));
+    });
+  }
+
   row(text) {
     return this.page.locator("tbody tr", { hasText: text }).first();
   }
@@ -144,6 +152,17 @@ export class Tab {
   async confirm(verb, values) {
     await this.submit(verb, values);
     await eventually(async () => assert.deepEqual(await this.page.locator("dialog[open]").allInnerTexts(), []));
+  }
+
+  // Like `submit`, and waits for an error with this text. The dialog stays open.
+  async fail(verb, values, text) {
+    await this.submit(verb, values);
+    const alert = this.page.getByRole("dialog").getByRole("alert");
+    await eventually(async () => assert.match((await alert.allInnerTexts()).join(), text));
+  }
+
+  async cancel() {
+    await this.press("Cancel", this.page.getByRole("dialog"));
   }
 
   async copy(what) {

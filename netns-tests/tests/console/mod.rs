@@ -184,6 +184,46 @@ fn an_admin_follows_a_user_from_her_invite_to_her_removal() {
 }
 
 #[test]
+fn changes_of_machines_and_users_are_whole_and_offered_only_if_they_can_work() {
+    let lab = Lab::new();
+    let [desk, laptop, tower, nas, stranger] =
+        ["desk", "laptop", "tower", "nas", "stranger"].map(|name| lab.machine(name));
+    desk.up();
+    for member in [&laptop, &tower, &nas] {
+        member.join(&desk.invite(&[]));
+    }
+
+    let script = start_script("changes", &[&desk, &laptop, &tower, &nas]);
+    // A machine joins through a member, with an invite that the admin has cancelled meanwhile.
+    await_message(&script, "let a stranger join");
+    let invite = desk.json(&["invite"]);
+    await_output(&nas, "invite list", invite["id"].as_str().unwrap());
+    desk.unplug();
+    desk.json(&["invite", "remove", invite["id"].as_str().unwrap()]);
+    stranger.join(invite["invite"].as_str().unwrap());
+    desk.plug();
+
+    await_message(&script, "stop the daemon");
+    desk.stop();
+    let _ = script.done(SCRIPT_DEADLINE).ok();
+}
+
+#[test]
+fn access_names_and_routes_show_only_what_is_true() {
+    let lab = Lab::new();
+    let [desk, deputy, office] = ["desk", "deputy", "office"].map(|name| lab.machine(name));
+    let subnet = lab.office("subnet", [192, 168, 9]);
+    let _addresses = subnet.plug(&office);
+    desk.up();
+    deputy.join(&desk.invite(&["--role", "admin"]));
+    office.join(&desk.invite(&[]));
+
+    let _ = start_script("evidence", &[&desk, &deputy, &office])
+        .done(SCRIPT_DEADLINE)
+        .ok();
+}
+
+#[test]
 fn status_names_the_members_that_run_a_newer_version() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));

@@ -139,7 +139,7 @@ async function changeDns() {
   await tab.row("corp.example").waitFor();
   await tab.press("Add a name server");
   await tab.submit("Save", { Domain: "Corp.example.", Servers: "desk" });
-  await tab.see("already has name servers");
+  await tab.see("corp.example is forwarded to nas");
   await page.keyboard.press("Escape");
   for (const name of ["intranet", "corp.example"]) {
     await tab.press("Remove", tab.row(name));
@@ -178,7 +178,7 @@ async function offerRouteAndExit() {
   assert(router().is_approved && !router().is_declined);
   await tab.press("Remove approval", tab.row(Subnet));
   await tab.confirm("Remove");
-  assert(!router().is_approved);
+  assert(!router().is_approved && router().is_declined);
   await tab.press("Advertise a subnet");
   await tab.submit("Advertise", { Subnet });
   await tab.see("already advertises");

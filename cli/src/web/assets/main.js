@@ -41,15 +41,18 @@ function Console() {
   const machines = useView("machines");
   const addOns = useQuery("add_ons", {}, SLOW_INTERVAL_MS).data;
   const error = status.error ?? machines.error;
+  const [isPaused, pause] = useState(false);
+  useLayoutEffect(() => setPaused(isPaused), [isPaused]);
   const network = useMemo(
-    () => status.data && machines.data && { ...describeNetwork(status.data, machines.data), addOns, error },
-    [status.data, machines.data, addOns, error],
+    () => status.data && machines.data && { ...describeNetwork(status.data, machines.data), addOns, error, isPaused },
+    [status.data, machines.data, addOns, error, isPaused],
   );
   return html`
     <a class="skip button" href="#content">Skip to content</a>
-    <${Sidebar} network=${network} pathname=${pathname} />
+    <${Sidebar} network=${network} pathname=${pathname} isPaused=${isPaused} pause=${pause} />
     <main id="content" tabindex="-1">
       ${error && html`<${Notice} tone="bad" title=${network ? "This page is out of date" : "This page cannot load"} text=${error} />`}
+      ${isPaused && html`<${Notice} tone="warning" title="Updates are paused"><button onClick=${() => pause(false)}>Resume updates</button><//>`}
       ${!network && !error && html`<${Waiting} text="Loading" />`}
       <${Network.Provider} value=${network}>
         ${network && html`<${Content} key=${section} section=${section} item=${item} />`}
@@ -69,7 +72,7 @@ function Content({ section, item }) {
   return page ? html`<${page.Component} tab=${item} />` : html`<${Page} title="There is no such page" />`;
 }
 
-function Sidebar({ network, pathname }) {
+function Sidebar({ network, pathname, isPaused, pause }) {
   const [isOpen, setOpen] = useState(false);
   const addOns = (network?.addOns?.lists ?? []).map((list) => ({ ...ADD_ONS[list], path: `/add-ons/${list}` }));
   const link = ({ path, title, icon }) => html`
@@ -99,19 +102,12 @@ function Sidebar({ network, pathname }) {
             <small>${network.status.is_revoked ? "Revoked" : capitalised(network.status.node.roles[0])} · ${network.status.version}</small>
           </div>`
         }
-        <${PauseButton} />
+        <button class="plain" title="Pause updates" aria-pressed=${isPaused} onClick=${() => pause(!isPaused)}>
+          <${Icon} of=${isPaused ? icons.Play : icons.Pause} />
+        </button>
         <${ThemeButton} />
       </div>
     </header>`;
-}
-
-function PauseButton() {
-  const [isPaused, set] = useState(false);
-  useLayoutEffect(() => setPaused(isPaused), [isPaused]);
-  return html`
-    <button class="plain" title="Pause updates" aria-pressed=${isPaused} onClick=${() => set(!isPaused)}>
-      <${Icon} of=${isPaused ? icons.Play : icons.Pause} />
-    </button>`;
 }
 
 // The theme follows the system until the user chooses one.

@@ -14,6 +14,7 @@ export const REACHES = {
   guest: "Through a host",
   idle: "Not connected",
   offline: "Offline",
+  blocked: "Suspended",
 };
 
 // Combines the status and the summary of web/machines.rs. In a large network, `machines` has only this machine, the
@@ -25,11 +26,9 @@ export function describeNetwork(status, summary) {
   // A desktop user may only choose an exit.
   const canChange = !status.is_viewer;
   const canAdminister = isAdmin && canChange;
-  // Public members of an open network have no guests or routes of their own.
-  const canOffer = canChange && !status.is_revoked && !status.node.roles.includes("public");
   const hasRootKey = machines.some((machine) => machine.is_self && machine.has_root_key);
   const domain = status.dns?.domain ?? `${status.network.name}.internal`;
-  return { status, summary, machines, offline, domain, isAdmin, canChange, canAdminister, canOffer, hasRootKey };
+  return { status, summary, machines, offline, domain, isAdmin, canChange, canAdminister, hasRootKey };
 }
 
 // Keeps the machine with this name or IPv6 address up to date. It is undefined while it loads, and null if there is none.
@@ -48,6 +47,7 @@ export function describePresence(machine) {
 // Example: `Via gateway · 24 ms`.
 export function describePath({ reach, peer, host }) {
   if (reach === "self") return "This machine";
+  if (reach === "blocked") return REACHES[reach];
   if (host) return `Guest of ${host}`;
   if (reach === "idle" || reach === "offline") return REACHES[reach];
   const { kind, hops, rtt_ms } = peer.path;

@@ -33,6 +33,11 @@ export function useQuery(name, request = {}, intervalMs = INTERVAL_MS) {
   return useUpdates(JSON.stringify([name, request]), () => act(name, request), intervalMs);
 }
 
+// What this node can do with a machine, or in general, as in `ActionsReply`. It is empty while it loads.
+export function useActions(machine) {
+  return useQuery("actions", { machine }).data?.actions ?? {};
+}
+
 // Runs an action of web/action.rs once. Throws an error with a message for the user.
 export async function act(name, request = {}) {
   const headers = { "Content-Type": "application/json" };
@@ -66,8 +71,8 @@ async function send(path, options, messageIfLost) {
   const response = await fetch(path, { ...options, headers }).catch(() => Promise.reject(new Error(messageIfLost)));
   if (response.ok) return response.json();
   const isJson = response.headers.get("Content-Type") === "application/json";
-  const { error, line } = isJson ? await response.json() : { error: await response.text() };
-  throw Object.assign(new Error(error), { line });
+  const { error, line, is_outdated } = isJson ? await response.json() : { error: await response.text() };
+  throw Object.assign(new Error(error), { line, isOutdated: is_outdated });
 }
 
 function useUpdates(id, load, intervalMs) {

@@ -19,10 +19,17 @@ export const delay = (ms) => `${ms < 10 ? Number(ms.toPrecision(2)) : Math.round
 
 // The pairs of machines to which a change of access applies; undefined for all.
 export const pairsOf = ({ pairs }) =>
-  ({ same_owner: "only for the same owner", unrelated: "except for the same owner" })[pairs];
+  ({ "same-owner": "only for the same owner", unrelated: "except for the same owner" })[pairs];
 
 // Splits at commas and spaces.
 export const words = (text) => text.split(/[\s,]+/).filter(Boolean);
+
+// The words that an edit of a list has added and removed. Only these are sent, because another admin may have made
+// changes meanwhile.
+export function differences(before, text) {
+  const typed = words(text.toLowerCase());
+  return { add: typed.filter((it) => !before.includes(it)), remove: before.filter((it) => !typed.includes(it)) };
+}
 
 // Whether each word of a search occurs in one of the texts.
 export function matches(search, texts) {

@@ -20,6 +20,7 @@ const TABS = [
 const STATES = {
   current: { tone: "good", text: "Up to date" },
   different: { tone: "warning", text: "Differs", detail: "It catches up when it connects." },
+  held: { tone: "warning", text: "Keeps a void removal", detail: "See its status." },
   closed: { tone: "bad", text: "Denies all traffic", detail: "See its status." },
   "old-node": { tone: "warning", text: "Older Hopmesh", detail: "It may miss changes: upgrade it." },
   unknown: { text: "No report", detail: "It is offline, or runs an older Hopmesh." },
@@ -69,14 +70,7 @@ function Names({ of: names, search }) {
 }
 
 function Question() {
-  const [answer, setAnswer] = useState();
-  const submit = async (values) => {
-    setAnswer();
-    setAnswer(await act("can", values));
-  };
-  const notice = ({ is_allowed, reason, document, line, details }) => html`
-    <${Notice} tone=${is_allowed ? "good" : "warning"} title=${is_allowed ? "Allowed" : "Denied"}
-      text=${[reason + (line ? ` (${document}, line ${line})` : ""), ...details].join("; ")} />`;
+  const [question, submit] = useState();
   return html`
     <${Card} title="Check one connection">
       <${Form} verb="Check" submit=${submit}>
@@ -86,14 +80,25 @@ function Question() {
           <${Field} label="Port (optional)" name="port" placeholder="443, udp/53 or ping" />
         </div>
       <//>
-      <div class="stack" role="status">${answer && notice(answer)}</div>
+      <div class="stack" role="status">${question && html`<${Answer} key=${JSON.stringify(question)} question=${question} />`}</div>
     <//>`;
+}
+
+// It follows changes of the policy and of the machines.
+function Answer({ question }) {
+  const { data, error } = useQuery("can", question);
+  if (error) return html`<${Notice} tone="bad" text=${error} />`;
+  if (!data) return null;
+  const { is_allowed, reason, details } = data;
+  return html`
+    <${Notice} tone=${is_allowed ? "good" : "warning"} title=${is_allowed ? "Allowed" : "Denied"}
+      text=${[reason, ...details].join("; ")} />`;
 }
 
 function History() {
   const { canAdminister, status } = useNetwork();
   // A private network allowed everything before its first version. An open one never did.
-  const hasEarlierRules = ({ parents }) => parents.length === 1 || (parents.length === 0 && !status.network.admission);
+  const hasEarlierRules = ({ parents }) => parents.length > 0 || !status.network.admission;
   const [count, setCount] = useState(VERSIONS_STEP);
   const difference = (line) => html`<div class=${{ "+": "good", "-": "bad" }[line[0]]}>${clean(line)}</div>`;
   const changes = (version) => html`
@@ -119,17 +124,15 @@ function History() {
   return html`<${Card} title="Signed versions" lead=${lead}><${Loaded} from=${useQuery("policy_log", { count })}>${table}<//><//>`;
 }
 
-// Edits the text of this version back to that of its parent. The daemon merges that edit with all later changes.
-async function undo({ id, parents: [parent] }) {
+// Edits the text of this version back to that before it. The daemon merges that edit with all later changes.
+async function undo({ id, parents }) {
   const { documents: after, is_set } = await act("policy", { version: id });
-  const before = parent
-    ? (await act("policy", { version: parent })).documents
-    : { [RULES]: is_set ? await loadExample("open") : after[RULES] };
+  const before =
+    parents.length > 0
+      ? (await act("policy", { version: id, before: true })).documents
+      : { [RULES]: is_set ? await loadExample("open") : after[RULES] };
   const document = Object.keys({ ...before, ...after }).find((name) => before[name] !== after[name]);
   if (!document) throw new Error("This version changed no rule. Change DNS entries and tags on their own pages.");
-  if (document !== RULES && (await act("policy")).documents[document] !== after[document]) {
-    throw new Error(`${document} has changed again, and Rego cannot be merged. Undo the later change first.`);
-  }
   await review(`Undo version ${shortId(id)}?`, { document, base: after[document] ?? "", text: before[document] ?? "" });
 }
 

@@ -2,7 +2,7 @@
 
 import { html, useEffect, useState } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
-import { act, useQuery } from "../server.js";
+import { act, useActions, useQuery } from "../server.js";
 import { abridged, count, date, duration, words } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Badges, Card, Loaded, Message, Notice, Page, Snippet, Tabs, Waiting } from "../ui/elements.js";
@@ -44,14 +44,15 @@ export function Add({ tab }) {
 }
 
 function Computer() {
-  const { isAdmin, canAdminister, machines } = useNetwork();
+  const { canAdminister, machines } = useNetwork();
+  const action = useActions().invite;
   const [invite, setInvite] = useSecret("invite");
   const listed = useQuery("invites", { all: true });
   const summary = listed.data?.invites.find(({ id }) => id === invite?.id);
   const admins = abridged(machines.filter(({ roles }) => roles.includes("admin")).map(({ name }) => name));
   return html`
-    ${!isAdmin && html`<${Notice} tone="info" text="Only an admin can invite a computer. The admins are: ${admins}." />`}
-    ${canAdminister && !invite && html`<${InviteForm} onCreated=${setInvite} />`}
+    ${action?.obstacle && html`<${Notice} tone="info" text="This machine cannot invite a computer: ${action.obstacle}. The admins are: ${admins}." />`}
+    ${action && !action.obstacle && !invite && html`<${canAdminister ? InviteForm : OwnInviteForm} onCreated=${setInvite} />`}
     ${invite && html`<${Instructions} invite=${invite} summary=${summary} onDone=${() => setInvite()} />`}
     <${Card} title="Open invites">
       <${Loaded} from=${listed}>${({ invites }) => html`<${Invites} invites=${invites} />`}<//>
@@ -64,13 +65,7 @@ function InviteForm({ onCreated }) {
   const submit = ({ tags = "", services = "", lifetime, ...values }) => {
     const lists = { tags: words(tags), services: words(services) };
     const request = { ...values, ...lists, expires_s: Number(lifetime), is_reusable: admits === "any" };
-    ask({
-      title: "Create this invite?",
-      text: describeTerms(request),
-      verb: "Create invite",
-      submit: async () => onCreated(await act("invite", request)),
-      done: "Created the invite",
-    });
+    askToInvite(request, onCreated);
   };
   const numbers = { one: "One machine", some: "Several machines", any: "Any number of machines" };
   const roles = { member: "Member", ...(hasRootKey && { admin: "Admin" }) };
@@ -102,13 +97,38 @@ function InviteForm({ onCreated }) {
     <//>`;
 }
 
-function describeTerms({ is_reusable, uses = 1, role, replaces, tags, expires_s }) {
+// A user's machine invites further machines of that user.
+function OwnInviteForm({ onCreated }) {
+  const submit = ({ lifetime, ...values }) => askToInvite({ ...values, expires_s: Number(lifetime) }, onCreated);
+  return html`
+    <${Card} title="Create an invite" lead="The new machine belongs to you, and gets your access.">
+      <${Form} verb="Create invite" submit=${submit}>
+        <div class="fields">
+          <${Field} label="Expires after" name="lifetime" options=${LIFETIMES} />
+          <${Field} label="Name" name="node_name" hint="By default, its host name." ...${NAME} />
+        </div>
+      <//>
+    <//>`;
+}
+
+function askToInvite(request, onCreated) {
+  ask({
+    title: "Create this invite?",
+    text: describeTerms(request),
+    verb: "Create invite",
+    submit: async () => onCreated(await act("invite", request)),
+    done: "Created the invite",
+  });
+}
+
+function describeTerms({ is_reusable, uses = 1, role, replaces, tags = [], services = [], expires_s }) {
   const number = is_reusable ? "any number of machines" : count(uses, "machine");
   const sentences = [
     `For ${LIFETIMES[expires_s]}, anyone who has it can add ${number}.`,
     role === "admin" && "That machine becomes an admin.",
     replaces && `That machine takes the place and the role of ${replaces}, which is then revoked.`,
     tags.length > 0 && `It grants the tags ${tags.join(", ")}.`,
+    services.length > 0 && `It reserves the services ${services.join(", ")}.`,
   ];
   return sentences.filter(Boolean).join(" ");
 }
@@ -123,7 +143,7 @@ function Instructions({ invite, summary, onDone }) {
     html`<button aria-pressed=${name === system} onClick=${() => setSystem(name)}>${name}</button>`;
   const older = invite.older_machines;
   return html`
-    <${Card} title="On the new machine" takesFocus actions=${html`<button onClick=${onDone}>Create another invite</button>`}>
+    <${Card} title="On the new machine" lead="Invite ${shortId(invite.id)}" takesFocus actions=${html`<button onClick=${onDone}>Create another invite</button>`}>
       ${
         state === "open" &&
         html`
@@ -160,6 +180,7 @@ function Invites({ invites }) {
     invite.address,
     invite.user && `user:${invite.user}`,
     ...invite.tags.map((tag) => `tag:${tag}`),
+    ...invite.services.map((service) => `service:${service}`),
   ];
   const columns = [
     {

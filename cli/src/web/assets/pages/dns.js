@@ -71,6 +71,13 @@ function NameServers({ rows }) {
     <//>`;
 }
 
+// Like `act`, and warns if the changed entry does not work here.
+async function changeEntry(action, request) {
+  const reply = await act(action, request);
+  const obstacles = reply.entries.filter(({ obstacle }) => obstacle);
+  return { ...reply, problems: obstacles.map(({ obstacle }) => `It does not apply on this machine: ${obstacle}.`) };
+}
+
 function addRecord(domain) {
   ask({
     title: "Add a DNS record",
@@ -79,7 +86,7 @@ function addRecord(domain) {
       <${Field} label="Type" name="kind" options=${optionsOf(["A", "AAAA", "CNAME", "TXT"])} />
       <${Field} label="Value" name="value" required hint="An address, another name, or a text." />`,
     verb: "Add",
-    submit: (values) => act("add_record", values),
+    submit: (values) => changeEntry("add_record", values),
     done: "Added the record",
   });
 }
@@ -95,14 +102,6 @@ function removeRecord({ name, kind, value }) {
   });
 }
 
-// The daemon would replace the servers that a domain already has.
-async function refuseIfForwarded(domain) {
-  const { entries } = await act("dns");
-  if (entries.some(({ kind, name }) => kind === "forward" && name === domain.toLowerCase().replace(/\.$/, ""))) {
-    throw new Error(`${domain} already has name servers. Edit its entry to add one.`);
-  }
-}
-
 function forward({ name, value }) {
   ask({
     title: "Name servers of a domain",
@@ -112,21 +111,19 @@ function forward({ name, value }) {
       <${Field} label="Servers" name="servers" defaultValue=${value} required pattern=".*[^ ,].*"
         hint="Up to three machines, mesh addresses, or addresses in approved subnets." />`,
     verb: "Save",
-    submit: async ({ domain, servers }) => {
-      if (name === undefined) await refuseIfForwarded(domain);
-      return act("forward_domain", { domain, servers: words(servers) });
-    },
+    submit: ({ domain, servers }) =>
+      changeEntry("forward_domain", { domain, servers: words(servers), seen: value ?? "" }),
     done: "Saved the name servers",
   });
 }
 
-function stopForwarding({ name }) {
+function stopForwarding({ name, value }) {
   ask({
     title: `Remove the name servers of ${name}?`,
     text: "Machines then ask their usual name servers.",
     verb: "Remove",
     isDangerous: true,
-    submit: () => act("forward_domain", { domain: name, servers: [] }),
+    submit: () => act("forward_domain", { domain: name, servers: [], seen: value }),
     done: "Removed the name servers",
   });
 }

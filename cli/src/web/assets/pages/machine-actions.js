@@ -3,31 +3,26 @@
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { navigate } from "../router.js";
-import { act, view } from "../server.js";
-import { words } from "../text.js";
+import { act, useActions } from "../server.js";
+import { differences } from "../text.js";
 import { ask } from "../ui/dialog.js";
+import { ActionButton } from "../ui/elements.js";
 import { Field, NAME } from "../ui/form.js";
 
-// Buttons for the changes that this machine may make. The daemon has the last word.
+// Buttons for the changes that the daemon lists for this machine.
 export function MachineActions({ machine }) {
-  const { isAdmin, hasRootKey, status } = useNetwork();
-  const isNode = !machine.isGuest;
-  const role = machine.roles[0];
-  // Only the root key renames, moves or revokes an admin.
-  const maySign = role === "admin" ? hasRootKey : isAdmin;
-  const isInvited = !machine.roles.includes("public");
-  const isOurGuest = machine.host === status.node.name;
-  const mayRename = isNode ? isInvited && (maySign || machine.is_self) : isOurGuest;
-  const mayRevoke = !machine.is_self && (maySign || isOurGuest);
-  const button = (text, change) => html`<button onClick=${() => change(machine, status)}>${text}</button>`;
+  const { status } = useNetwork();
+  const actions = useActions(machine.ipv6);
+  const button = (name, text, change, style) =>
+    html`<${ActionButton} action=${actions[name]} text=${text} class=${style} onClick=${() => change(machine, status)} />`;
   return html`
-    ${mayRename && button("Rename", rename)}
-    ${isNode && isInvited && maySign && button("Assign address", assign)}
-    ${isInvited && isAdmin && !machine.user && button("Edit tags", tag)}
-    ${isInvited && isAdmin && machine.tags.length === 0 && button("Change user", changeUser)}
-    ${hasRootKey && isInvited && role === "member" && button("Promote", promote)}
-    ${hasRootKey && role === "admin" && !machine.has_root_key && button("Demote", demote)}
-    ${mayRevoke && html`<button class="destructive" onClick=${() => revoke(machine)}>Revoke</button>`}`;
+    ${button("rename", "Rename", rename)}
+    ${button("assign", "Assign address", assign)}
+    ${button("tag", "Edit tags", tag)}
+    ${button("assign-user", "Change user", changeUser)}
+    ${button("promote", "Promote", promote)}
+    ${button("demote", "Demote", demote)}
+    ${button("revoke", "Revoke", revoke, "destructive")}`;
 }
 
 function rename(machine) {
@@ -60,14 +55,8 @@ function tag(machine) {
     text: "The access policy uses tags, so this can change what the machine reaches.",
     content: html`<${Field} label="Tags" name="tags" defaultValue=${machine.tags.join(", ")} hint="Separated by commas." />`,
     verb: "Save",
-    submit: async ({ tags = "" }) => {
-      // Apply only the user's changes, because another admin may have made some meanwhile.
-      const latest = (await view(`machines/${machine.ipv6}`)).machine;
-      const typed = words(tags);
-      const kept = (latest ?? machine).tags.filter((tag) => typed.includes(tag) || !machine.tags.includes(tag));
-      const added = typed.filter((tag) => !machine.tags.includes(tag) && !kept.includes(tag));
-      return act("tag", { machine: machine.id ?? machine.ipv6, tags: [...kept, ...added] });
-    },
+    submit: ({ tags = "" }) =>
+      act("change_tags", { machine: machine.id ?? machine.ipv6, ...differences(machine.tags, tags) }),
     done: `Saved the tags of ${machine.name}`,
   });
 }
@@ -103,25 +92,33 @@ function demote(machine) {
   });
 }
 
-export function revocationWarnings({ node, kept_members, warnings }) {
-  const added = `${node} has added ${kept_members.join(", ")}. If ${node} was stolen, revoke those devices too.`;
-  return kept_members.length > 0 ? [added, ...warnings] : warnings;
+// Revokes all of these machines, or none.
+export async function revokeAll(selectors) {
+  const { machines, warning } = await act("revoke_machines", { machines: selectors });
+  const warningsOf = ({ node, kept_members, warnings }) => {
+    const added = `${node} has added ${kept_members.join(", ")}. If ${node} was stolen, revoke those devices too.`;
+    return kept_members.length > 0 ? [added, ...warnings] : warnings;
+  };
+  return { warning, warnings: machines.flatMap(warningsOf) };
+}
+
+function outlookOf({ isGuest, roles }) {
+  if (isGuest) return "This cannot be undone: to return, it needs a new QR code.";
+  if (roles.includes("public")) return "While the network is open, it can join again with new keys.";
+  return "Only `hopmesh approve` undoes this.";
 }
 
 function revoke(machine) {
-  const outlook = machine.roles.includes("public")
-    ? "While the network is open, it can join again with new keys."
-    : "Only `hopmesh approve` undoes this.";
   const guests = machine.guests.length > 0 ? `, and so do its guests (${machine.guests.join(", ")})` : "";
   ask({
     title: `Revoke ${machine.label}?`,
-    text: `It loses all access to the network${guests}. Its open invites are cancelled. ${outlook}`,
+    text: `It loses all access to the network${guests}. Its open invites are cancelled. ${outlookOf(machine)}`,
     verb: "Revoke",
     isDangerous: true,
     submit: async () => {
-      const reply = await act("revoke", { node: machine.id ?? machine.ipv6 });
+      const reply = await revokeAll([machine.id ?? machine.ipv6]);
       navigate("/machines");
-      return { warnings: revocationWarnings(reply) };
+      return reply;
     },
     done: `Revoked ${machine.name}`,
   });

@@ -3,11 +3,23 @@
 import { html, useEffect, useRef } from "/vendor/libraries.js";
 import { describePath, useMachine, useNetwork } from "../network.js";
 import { navigate } from "../router.js";
-import { act, refresh, useView } from "../server.js";
+import { act, refresh, useActions, useView } from "../server.js";
 import { count, date, delay, duration, shortId } from "../text.js";
 import { DelayChart, TrafficChart } from "../ui/chart.js";
 import { report, reportFailure } from "../ui/dialog.js";
-import { Badges, Card, Copy, Facts, Loaded, MachineLink, Message, Notice, Page, Waiting } from "../ui/elements.js";
+import {
+  ActionButton,
+  Badges,
+  Card,
+  Copy,
+  Facts,
+  Loaded,
+  MachineLink,
+  Message,
+  Notice,
+  Page,
+  Waiting,
+} from "../ui/elements.js";
 import { MachineActions } from "./machine-actions.js";
 import { Presence, Roles } from "./machines.js";
 import { RouteTable, routersOf } from "./routes.js";
@@ -24,8 +36,8 @@ const CHOICES = {
 
 export function Machine({ name }) {
   const machine = useFollowedMachine(name);
-  const { canChange } = useNetwork();
-  if (machine === undefined) return html`<${Waiting} text="Loading" />`;
+  const { canChange, error } = useNetwork();
+  if (machine === undefined) return !error && html`<${Waiting} text="Loading" />`;
   if (!machine) {
     return html`
       <${Page} title="There is no machine called ${name}" lead="It may have left, or been renamed or revoked.">
@@ -110,7 +122,7 @@ function NodePath({ machine }) {
     };
     return html`<${Card} title="Connectivity"><${Facts} of=${{ ...own, ...facts }} /><//>`;
   }
-  const button = html`<button onClick=${() => ping(machine).catch(reportFailure)}>Ping</button>`;
+  const button = html`<${Ping} machine=${machine} />`;
   return html`<${Card} title="Path" actions=${button}><${Why} machine=${machine} moreFacts=${facts} /><//>`;
 }
 
@@ -132,6 +144,11 @@ function Why({ machine, moreFacts }) {
     return html`<${Facts} of=${facts} />${advice.map((text) => html`<${Notice} tone="info" text=${text} />`)}`;
   };
   return html`<${Loaded} from=${useView(`why/${machine.ipv6}`)}>${explain}<//>`;
+}
+
+function Ping({ machine }) {
+  const action = useActions(machine.ipv6).ping;
+  return html`<${ActionButton} action=${action} text="Ping" onClick=${() => ping(machine).catch(reportFailure)} />`;
 }
 
 async function ping(machine) {

@@ -23,10 +23,11 @@ export function Machines() {
   const [search, setSearch] = useParameter("search");
   const [role, setRole] = useParameter("role");
   const [tag, setTag] = useParameter("tag");
+  const [user, setUser] = useParameter("user");
   const [path, setPath] = useParameter("path");
   const [order, setOrder] = useParameter("order");
   // Another search starts at its first page.
-  const filters = new URLSearchParams({ search, role, tag, path, order }).toString();
+  const filters = new URLSearchParams({ search, role, tag, user, path, order }).toString();
   const [wanted, setWanted] = useState({});
   const listed = useView(`machine-list?${filters}&page=${wanted.filters === filters ? wanted.page : 0}`);
   const setPage = (page) => setWanted({ filters, page });
@@ -43,6 +44,7 @@ export function Machines() {
         <${Filter} label="Search by name, address, tag or system" state=${[search, setSearch]} />
         <${Filter} label="Role" all="All roles" options=${ROLES} state=${[role, setRole]} />
         <${Filter} label="Tag" all="All tags" options=${tags} state=${[tag, setTag]} />
+        ${user && html`<${Filter} label="User" all="All users" options=${{}} state=${[user, setUser]} />`}
         <${Filter} label="Path" all="All paths" options=${REACHES} state=${[path, setPath]} />
       </div>
       ${selected.size > 0 && html`<${SelectionActions} ...${selection} />`}

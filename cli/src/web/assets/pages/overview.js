@@ -12,7 +12,8 @@ import { isWaiting, routersOf } from "./routes.js";
 
 // As many as the problem names.
 const APPROVALS_SHOWN_MAX = 3;
-const isHealthy = (service) => service.instances.some((instance) => instance.is_healthy);
+const isHealthy = ({ instances }) => instances.some(({ health }) => health === "healthy");
+const isDown = ({ instances }) => instances.every(({ health }) => health === "unhealthy" || health === "offline");
 
 export function Overview() {
   const network = useNetwork();
@@ -20,16 +21,17 @@ export function Overview() {
   const listed = useView("services").data;
   const services = listed?.services.filter(({ instances }) => instances.length > 0);
   const routes = useView("routes").data?.routes;
+  const exits = useView("exits").data?.exits;
   const history = useView("history");
   const problems = [
     ...problemsOfNode(network),
     ...(addOns?.problems ?? []).map(({ add_on, text }) => ({ tone: "warning", title: `Problem of ${add_on}`, text })),
-    ...findings(network, services ?? [], routes ?? []),
+    ...findings(network, services ?? [], routes ?? [], exits ?? []),
   ];
   const step = services && nextStep(network, services);
   const notice = ({ url, action, buttons, ...content }) =>
     html`<${Notice} key=${content.title + content.text} ...${content}>${url ? html`<a class="button" href=${url}>${action}</a>` : buttons}<//>`;
-  const isAllKnown = services && routes && addOns && !network.error;
+  const isAllKnown = services && routes && exits && addOns && !network.error && !network.isPaused;
   const health =
     isAllKnown && problems.every(({ tone }) => tone === "info") && html`<${State} tone="good" text="No problems" />`;
   return html`
@@ -51,9 +53,7 @@ function outside({ status, canChange }) {
   return { tone, title: summary, text: next_step, ...link };
 }
 
-// A daemon of version 0.2 sends only sentences.
-function problemsOfNode({ status: { problems, problem_details }, canAdminister }) {
-  if (problem_details.length < problems.length) return problems.map((title) => ({ tone: "warning", title }));
+function problemsOfNode({ status: { problem_details }, canAdminister }) {
   return problem_details.map(({ code, fields, severity, summary, remedy }) => ({
     tone: severity === "error" ? "bad" : "warning",
     title: summary,
@@ -69,11 +69,14 @@ function settlements(code, fields, summary) {
     return html`<button onClick=${() => ask({ title: `${title}?`, text: summary, verb, isDangerous, submit, done })}>${title}</button>`;
   };
   const approve = (node) => button("Approve", `Approve ${node}`, { node }, `Approved ${node}`);
+  const revoke = (node) => button("Revoke", `Revoke ${node}`, { node }, `Revoked ${node}`, true);
   const dismiss = (isDangerous) =>
     button("Dismiss", "Dismiss the decision", { entries: [fields.entry] }, "Dismissed the decision", isDangerous);
   switch (code) {
     case "machines-wait":
-      return JSON.parse(fields.machines).slice(0, APPROVALS_SHOWN_MAX).map(approve);
+      return JSON.parse(fields.machines)
+        .slice(0, APPROVALS_SHOWN_MAX)
+        .flatMap((node) => [approve(node), revoke(node)]);
     case "name-changed":
     case "address-changed":
       return approve(fields.machine);
@@ -88,9 +91,14 @@ function settlements(code, fields, summary) {
 }
 
 // Things that need attention, although this machine works.
-function findings({ status, isAdmin, offline }, services, routes) {
-  const down = services.filter((service) => !isHealthy(service)).map(({ name }) => name);
-  const waiting = routersOf(routes).filter(isWaiting);
+function findings({ status, isAdmin, offline }, services, routes, exits) {
+  const down = services.filter(isDown).map(({ name }) => name);
+  const waiting = [
+    ...routersOf(routes)
+      .filter(isWaiting)
+      .map(({ route, node }) => `${route.prefix} via ${node}`),
+    ...exits.filter(({ state }) => state === "not-approved").map(({ node }) => `the exit ${node}`),
+  ];
   const cutOff = routes.filter(({ routers }) => {
     const approved = routers.filter((router) => router.is_approved);
     return approved.length > 0 && approved.every(({ id }) => offline.has(id));
@@ -114,8 +122,8 @@ function findings({ status, isAdmin, offline }, services, routes) {
     isAdmin &&
       waiting.length > 0 && {
         tone: "info",
-        title: `Waiting for approval: ${abridged(waiting.map(({ route, node }) => `${route.prefix} via ${node}`))}`,
-        text: "Members use a route only after an admin has approved it.",
+        title: `Waiting for approval: ${abridged(waiting)}`,
+        text: "Members use a route or an exit only after an admin has approved it.",
         url: "/routes",
         action: "Review routes",
       },

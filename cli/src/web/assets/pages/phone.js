@@ -2,13 +2,14 @@
 
 import { html, useEffect } from "/vendor/libraries.js";
 import { useMachine, useNetwork } from "../network.js";
-import { act } from "../server.js";
+import { act, useActions, useQuery } from "../server.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Notice, Snippet, Waiting } from "../ui/elements.js";
 import { Field, Form, NAME, useSecret } from "../ui/form.js";
 
 export function Phone() {
-  const { status, canOffer } = useNetwork();
+  const { status } = useNetwork();
+  const action = useActions()["add-guest"];
   const [added, setAdded] = useSecret("phone");
   if (added) return html`<${Instructions} ...${added} onDone=${() => setAdded()} />`;
   const submit = (values) =>
@@ -22,8 +23,10 @@ export function Phone() {
   const lead = `It connects through ${status.node.name}, which must be running and reachable from the phone.`;
   return html`
     <${Card} title="Add a phone" lead=${lead}>
+      ${action?.obstacle && html`<${Notice} tone="info" text="This machine cannot add a phone: ${action.obstacle}." />`}
       ${
-        canOffer &&
+        action &&
+        !action.obstacle &&
         html`
         <${Form} verb="Show QR code" submit=${submit}>
           <div class="fields"><${Field} label="Name" name="name" placeholder="ana-phone" required ...${NAME} /></div>
@@ -39,6 +42,8 @@ function Instructions({ guest, configuration, qr, home_qr, home_remark, dns_rema
   const machine = useMachine(guest.addresses.at(-1));
   // Once the phone has its key, leaving this page forgets it.
   useEffect(() => (machine?.is_online ? onDone : undefined), [machine?.is_online]);
+  const isHosted = useQuery("guests").data?.guests.some(({ public_key }) => public_key === guest.public_key);
+  useEffect(() => (isHosted === false ? onDone() : undefined), [isHosted]);
   const hasCode = qr.length > 0;
   const file = `data:application/octet-stream,${encodeURIComponent(configuration)}`;
   return html`

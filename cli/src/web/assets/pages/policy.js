@@ -26,6 +26,10 @@ const SELECTORS = {
 const TEST_DELAY_MS = 400;
 // Lines of a preview, until the user asks for the complete list.
 const CHANGES_MAX = 5;
+const OUTDATED = {
+  tone: "warning",
+  text: "Nothing was signed, because the policy has changed. This is the new preview.",
+};
 
 export function Policy() {
   const [name, choose] = useState(RULES);
@@ -41,15 +45,21 @@ export function Policy() {
   return html`<${Loaded} from=${useQuery("policy")}>${content}<//>`;
 }
 
-// Shows the effect of an edit, and signs it if the user agrees.
-export async function review(title, edit, onSigned) {
+// Shows the effect of an edit, and signs it if the user agrees. If another admin signs first, it asks again.
+export async function review(title, edit, onSigned, notice) {
   const effect = await act("test_policy", edit);
+  const findings = [notice, ...findingsOf({ effect })].filter(Boolean);
   ask({
     title,
-    content: html`${findingsOf({ effect }).map((finding) => html`<${Notice} ...${finding} />`)}<${Effect} ...${effect} />`,
+    content: html`${findings.map((finding) => html`<${Notice} ...${finding} />`)}<${Effect} ...${effect} />`,
     verb: effect.failures.length === 0 && !effect.is_unchanged && "Sign and apply",
     submit: async () => {
-      await act("set_policy", edit);
+      try {
+        await act("set_policy", { ...edit, digest: effect.digest });
+      } catch (error) {
+        if (!error.isOutdated) throw error;
+        return { next: () => review(title, edit, onSigned, OUTDATED).catch(reportFailure) };
+      }
       // Otherwise the editor would show the old text for a moment.
       await refreshQuery("policy");
       onSigned?.();
@@ -97,7 +107,7 @@ function Document({ name, signed, exists }) {
           edit &&
           html`
           <${Card} title="Preview">
-            ${base !== signed && html`<${Overtaken} name=${name} rebase=${() => setEdit({ ...edit, base: signed })} />`}
+            ${base !== signed && html`<${Overtaken} name=${name} tested=${tested} rebase=${() => setEdit({ ...edit, base: signed })} />`}
             ${findings.map(notice)}
             ${tested ? tested.effect && html`<${Effect} ...${tested.effect} />` : html`<${Waiting} text="Testing" />`}
           <//>`
@@ -107,12 +117,12 @@ function Document({ name, signed, exists }) {
     </div>`;
 }
 
-// Another admin has signed during the edit. The daemon merges only rules, not Rego.
-function Overtaken({ name, rebase }) {
-  const changed = `${name} has changed since you began.`;
-  if (name === RULES) return html`<${Notice} tone="info" text="${changed} Signing merges both changes." />`;
+// Another admin has signed during the edit. The test says whether the daemon can keep both changes.
+function Overtaken({ name, tested, rebase }) {
+  const changed = `${name} has changed since you began. The history shows how.`;
+  if (!tested?.error) return html`<${Notice} tone="info" text="${changed} Signing keeps both changes." />`;
   return html`
-    <${Notice} tone="warning" text="${changed} The history shows how. Rego cannot be merged.">
+    <${Notice} tone="warning" text=${changed}>
       <button onClick=${rebase}>Replace it with my text</button>
     <//>`;
 }
@@ -155,12 +165,11 @@ function findingsOf({ effect, error }) {
   ];
 }
 
-// An older daemon sends only the texts.
 function withLines(tone, texts = [], details = []) {
   return texts.map((text, index) => ({ tone, text, line: Number(details[index]?.fields.line) || undefined }));
 }
 
-function Effect({ changes, changes_omitted, kept, kept_omitted, expectations, failures, is_unchanged }) {
+function Effect({ changes, changes_omitted, kept, kept_omitted, expectations, failures, is_unchanged, is_proven }) {
   const [isComplete, setComplete] = useState(false);
   if (is_unchanged) return html`<p>The policy is unchanged, so there is nothing to sign.</p>`;
   const names = (all) => clean(isComplete ? all.join(", ") : abridged(all));
@@ -186,8 +195,8 @@ function Effect({ changes, changes_omitted, kept, kept_omitted, expectations, fa
     }
     ${changes_omitted > 0 && html`<p>Too many to list: ${count(changes_omitted, "further change")}.</p>`}
     ${kept_omitted > 0 && html`<p>More access stays allowed than can be listed.</p>`}
-    ${failures.length > 0 && html`<p>The policy cannot be signed until all expectations hold.</p>`}
-    ${failures.length === 0 && expectations > 0 && html`<small>All expectations hold (${expectations}).</small>`}`;
+    ${failures.length > 0 && html`<p>The policy cannot be signed until its errors are corrected.</p>`}
+    ${failures.length === 0 && expectations > 0 && html`<small>All expectations hold (${expectations})${is_proven ? "" : ", but with Rego they are not proven for future machines"}.</small>`}`;
 }
 
 function chooseExample(setText) {

@@ -3,7 +3,7 @@
 import { html, Plus } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
-import { act, useView, view } from "../server.js";
+import { act, useView } from "../server.js";
 import { matches } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Copy, Icon, Loaded, MachineLink, Notice, Page, State } from "../ui/elements.js";
@@ -13,6 +13,12 @@ import { actionColumn, Table } from "../ui/table.js";
 const HTTPS_PORT = 443;
 // Services do not state their application protocol. These ports are known not to speak HTTP, so they get no link.
 const OTHER_PORTS = [21, 22, 25, 53, 139, 143, 445, 993, 1883, 2049, 3306, 3389, 5432, 5900, 6379, 25565, 27017];
+const HEALTH = {
+  healthy: { tone: "good", text: "Healthy" },
+  unhealthy: { tone: "bad", text: "Unhealthy" },
+  "not-checked": { text: "Not checked" },
+  offline: { tone: "bad", text: "Machine offline" },
+};
 
 export function Services() {
   const { status, canChange } = useNetwork();
@@ -38,14 +44,13 @@ export function ServiceTable({ rows, shards, empty }) {
   const { status, domain, canChange } = useNetwork();
   // The agent of a workload publishes its replicas, and would do so again.
   const isOurs = (it) => it.id === status.node.id && !it.labels["hopmesh.guest"];
-  const health = (it) => (it.is_healthy ? { tone: "good", text: "Healthy" } : { tone: "bad", text: "Unhealthy" });
   const columns = [
     {
       title: "Service",
       cell: (it) => html`<strong>${it.name}</strong>${it.version && html`<small>Version ${it.version}</small>`}`,
     },
     { title: "Address", cell: (it) => address(it, domain) },
-    { title: "Health", cell: (it) => html`<${State} ...${health(it)} />` },
+    { title: "Health", cell: (it) => html`<${State} ...${HEALTH[it.health]} detail=${it.problem} />` },
     {
       title: "Machine",
       cell: (it) => html`<${MachineLink} name=${it.node} />${it.to && html`<small>Proxied to ${it.to}</small>`}`,
@@ -83,21 +88,15 @@ function publish(machine) {
       <${Field} label="Target (optional)" name="to" placeholder="192.168.1.9:631"
         hint="For a device next to this machine, such as a printer." />`,
     verb: "Publish",
-    submit: (values) => submitService(values, machine),
+    submit: submitService,
     done: "Published the service",
   });
 }
 
-async function submitService({ kind, ...values }, machine) {
-  // The daemon would replace that instance, and so drop the settings that this form lacks.
-  const isSame = (it) => it.name === values.name.toLowerCase() && it.node === machine && !it.version;
-  if (instancesOf((await view("services")).services).some(isSame)) {
-    throw new Error(`This machine already publishes ${values.name}. Remove that first, or choose another name.`);
-  }
-  if (kind !== "https") return act("publish", { ...values, protocol: kind, proxy_loopback: true });
-  const reply = await act("publish", { ...values, https_port: HTTPS_PORT });
-  if (!reply.url)
-    throw new Error("The daemon is too old, and has published it without HTTPS. Remove it, and restart the daemon.");
+async function submitService({ kind, ...values }) {
+  const request = { ...values, must_be_new: true };
+  if (kind !== "https") return act("publish", { ...request, protocol: kind, proxy_loopback: true });
+  const reply = await act("publish", { ...request, https_port: HTTPS_PORT });
   return { ...reply, warnings: ["On each machine that opens it, run `sudo hopmesh trust` once."] };
 }
 
@@ -108,7 +107,10 @@ function remove({ name, version }) {
     text: `This machine stops publishing ${version ? `version ${version}` : "it, in all versions"}. The program keeps running.`,
     verb: "Remove",
     isDangerous: true,
-    submit: async () => ({ warning: (await act("unpublish", { name, version })).is_configured && configured }),
+    submit: async () => {
+      const reply = await act("unpublish", { name, version });
+      return { ...reply, problem: reply.is_configured && configured };
+    },
     done: `Removed ${name}`,
   });
 }

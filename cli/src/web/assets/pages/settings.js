@@ -3,7 +3,6 @@
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { act, SLOW_INTERVAL_MS, useQuery } from "../server.js";
-import { words } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Card, Loaded, Message, Page } from "../ui/elements.js";
 import { Field, optionsOf } from "../ui/form.js";
@@ -55,6 +54,13 @@ export function Settings() {
     <//>`;
 }
 
+// A path may contain spaces.
+const items = (text) =>
+  text
+    .split(",")
+    .map((item) => item.trim())
+    .filter(Boolean);
+
 function describe(value) {
   if (typeof value === "boolean") return value ? "On" : "Off";
   return Array.isArray(value) ? value.join(", ") || "None" : value;
@@ -73,8 +79,8 @@ function change({ key, title, text, value, options, placeholder }) {
     content: html`<${Field} label=${title} name="value" ...${kinds[typeof value]} />`,
     verb: "Save",
     submit: async ({ value = "" }) => {
-      const { applied } = await act("set", { key, value: isList ? words(value) : value });
-      return { warning: applied === "at-next-start" && "It takes effect when the node starts again." };
+      const { applied, problems } = await act("set", { key, value: isList ? items(value) : value });
+      return { problems, warning: applied === "at-next-start" && "It takes effect when the node starts again." };
     },
     done: `Saved ${title}`,
   });

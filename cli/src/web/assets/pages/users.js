@@ -1,10 +1,10 @@
 // People with their devices, and the groups that the access policy can name.
 
-import { html, Plus } from "/vendor/libraries.js";
+import { html, Plus, useEffect } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { useParameter } from "../router.js";
 import { act, useQuery } from "../server.js";
-import { abridged, count, date, matches, words } from "../text.js";
+import { abridged, count, date, differences, matches, words } from "../text.js";
 import { ask, reportFailure } from "../ui/dialog.js";
 import { Badges, Card, Icon, Loaded, Page, Snippet, State } from "../ui/elements.js";
 import { Field, Filter, NAME, useSecret } from "../ui/form.js";
@@ -25,7 +25,7 @@ export function Users() {
   const { canAdminister } = useNetwork();
   const [invite, setInvite] = useSecret("user's invite");
   const inviteFor = async (user) => setInvite(await act("invite", { user, expires_s: INVITE_LIFETIME_S }));
-  const add = html`<button class="primary" onClick=${() => addUser(inviteFor).catch(reportFailure)}><${Icon} of=${Plus} />Add a user</button>`;
+  const add = html`<button class="primary" onClick=${() => addUser(setInvite).catch(reportFailure)}><${Icon} of=${Plus} />Add a user</button>`;
   const lists = ({ users }) => html`
     <${UserList} users=${users} inviteFor=${inviteFor} />
     ${users.length > 0 && html`<${Groups} users=${users} />`}`;
@@ -37,6 +37,9 @@ export function Users() {
 }
 
 function Invite({ invite, onDone }) {
+  const summary = useQuery("invites", { all: true }).data?.invites.find(({ id }) => id === invite.id);
+  const isDead = Boolean(summary) && summary.state !== "open";
+  useEffect(() => (isDead ? onDone() : undefined), [isDead]);
   const lead = `It is secret, is lost if you reload this page, and expires on ${date(invite.expires_unix)}.`;
   return html`
     <${Card} title="Invite for ${invite.user}" lead=${lead} takesFocus actions=${html`<button onClick=${onDone}>Done</button>`}>
@@ -52,7 +55,7 @@ function UserList({ users, inviteFor }) {
   const state = (user) =>
     html`<${State} tone=${blockOf(user) ? "warning" : "good"} text=${blockOf(user) ?? "active"} />`;
   const devices = (user) => html`
-    <a href="/machines?search=${user.name}">${abridged(devicesOf(user)) || "None"}</a>
+    <a href="/machines?user=${user.name}">${abridged(devicesOf(user)) || "None"}</a>
     <small>${count(user.invited, "open invite")}, limit ${user.limit}</small>`;
   const buttons = (user) => html`
     ${!blockOf(user) && html`<button onClick=${() => inviteDevice(user, inviteFor)}>Invite</button>`}
@@ -95,7 +98,7 @@ function Groups({ users }) {
     <//>`;
 }
 
-async function addUser(inviteFor) {
+async function addUser(setInvite) {
   const [{ users }, policy] = await Promise.all([act("users"), act("policy")]);
   if (users.length === 0 && !policy.is_set) return askForPolicy(policy);
   ask({
@@ -106,8 +109,9 @@ async function addUser(inviteFor) {
       <${Field} label="Groups" name="groups" hint="Separated by commas." />`,
     verb: "Add",
     submit: async ({ name, groups = "" }) => {
-      const reply = await act("add_user", { name, groups: words(groups) });
-      await inviteFor(name);
+      const reply = await act("add_user", { name, groups: words(groups), invite_expires_s: INVITE_LIFETIME_S });
+      if (!reply.invite) throw new Error(`${name} is a user already. The button Invite adds a machine.`);
+      setInvite(reply.invite);
       return reply;
     },
     done: "Added the user",
@@ -146,12 +150,6 @@ function inviteDevice({ name }, inviteFor) {
   });
 }
 
-// Applies only the differences, because another admin may have made changes meanwhile.
-function differences(before, text) {
-  const typed = words(text.toLowerCase());
-  return { add: typed.filter((it) => !before.includes(it)), remove: before.filter((it) => !typed.includes(it)) };
-}
-
 function edit(user) {
   ask({
     title: `Edit ${user.name}`,
@@ -161,11 +159,10 @@ function edit(user) {
       <${Field} label="Limit" name="limit" defaultValue=${user.limit} required ...${LIMIT}
         hint="Devices that the user may have without asking an admin." />`,
     verb: "Save",
-    submit: async ({ groups = "", limit }) => {
+    submit: ({ groups = "", limit }) => {
       const { add, remove } = differences(user.groups, groups);
-      for (const group of remove) await act("change_group", { group, remove: [user.name] });
-      for (const group of add) await act("change_group", { group, add: [user.name] });
-      if (limit !== user.limit) await act("limit_user", { name: user.name, limit });
+      const changes = { add_groups: add, remove_groups: remove, limit: limit === user.limit ? null : limit };
+      return act("edit_user", { name: user.name, ...changes });
     },
     done: `Saved ${user.name}`,
   });

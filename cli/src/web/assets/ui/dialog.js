@@ -10,7 +10,8 @@ const TOAST_MS = 6000;
 const TOASTS_MAX = 4;
 let toasts = [];
 
-// Opens a dialog with a `Form`. After `submit` has succeeded, it reports `done`, and any warnings in the reply.
+// Opens a dialog with a `Form`. After `submit` has succeeded, it reports `done`, and any warnings in the reply. If
+// the reply has a function `next`, it calls that instead.
 // The focus starts in the first field or on Cancel, so that a repeated Enter does not confirm.
 export function ask({ title, text, content, verb, isDangerous, submit, done }) {
   const root = document.getElementById("dialog");
@@ -18,8 +19,9 @@ export function ask({ title, text, content, verb, isDangerous, submit, done }) {
     try {
       const reply = (await submit(values)) ?? {};
       dialog.close();
-      const warnings = [reply.warnings, reply.warning, reply.problem].flat().filter(Boolean);
-      report(warnings.length > 0 ? "warning" : "good", done, warnings.join(" · "));
+      if (reply.next) return reply.next();
+      const warnings = new Set([reply.warnings, reply.warning, reply.problems, reply.problem].flat().filter(Boolean));
+      report(warnings.size > 0 ? "warning" : "good", done, [...warnings].join(" · "));
     } catch (error) {
       if (dialog.open) throw error;
       // The user has pressed Escape while waiting.

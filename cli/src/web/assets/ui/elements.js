@@ -92,6 +92,14 @@ export function State({ tone = "", text, detail }) {
     ${detail && html`<small><${Message} text=${detail} /></small>`}`;
 }
 
+// The button for one of the daemon's `Action` messages. It is absent if the roles forbid the action, and disabled with
+// the reason while something else prevents it.
+export function ActionButton({ action, text, ...attributes }) {
+  if (!action?.is_permitted) return null;
+  if (!action.obstacle) return html`<button ...${attributes}>${text}</button>`;
+  return html`<span class="prevented"><button disabled>${text}</button><small>${capitalised(action.obstacle)}</small></span>`;
+}
+
 export function Badges({ of: texts, tone = "" }) {
   return html`<span class="badges">${texts.map((text) => html`<span class="badge ${tone}">${text}</span>`)}</span>`;
 }
