@@ -187,11 +187,11 @@ fn use_node(context: &mut Context<'_>, request: api::SelectExitRequest) -> Resul
     let mut result = if !reply.problem.is_empty() {
         "The selected exit is now".to_owned()
     } else if reply.is_userspace {
-        format!("Only the connections of the proxy, forward and nc{destinations} now go through")
+        format!("Only the connections of the proxy, forward and nc{destinations} are now sent to")
     } else if reply.only.is_empty() {
-        format!("All traffic of this machine{destinations} now goes through")
+        format!("All traffic of this machine{destinations} is now sent to")
     } else {
-        format!("Traffic{destinations} now goes through")
+        format!("Traffic{destinations} is now sent to")
     };
 
     result += &format!(" {}", reply.node);

@@ -186,18 +186,19 @@ fn edit(document: &str, yes: bool, context: &mut Context<'_>) -> Result<(), Fail
         });
 
         // After a failure the draft stays on disk, so that the user's text is not lost.
-        let reason = match outcome {
+        let (code, reason) = match outcome {
             Ok(()) => return draft.remove(),
-            Err(Failure::Usage(reason) | Failure::Failed(reason) | Failure::Coded(_, reason)) => {
-                reason
+            Err(Failure::Coded(code, reason)) => (code, reason),
+            Err(Failure::Usage(reason) | Failure::Failed(reason)) => {
+                (failure::code_name(Code::Internal), reason)
             }
             Err(other) => return Err(other),
         };
         if !is_interactive(context) || !confirm(&format!("{reason}. Edit again?"), context)? {
-            return Err(Failure::Failed(format!(
-                "{reason}; your text is in {}",
-                draft.path.display()
-            )));
+            return Err(Failure::Coded(
+                code,
+                format!("{reason}; your text is in {}", draft.path.display()),
+            ));
         }
     }
 }

@@ -73,6 +73,9 @@ pub(crate) fn as_line(key: &Key, value: &str) -> Result<String, String> {
     let valid = spelling::readings(value)
         .map(line)
         .find(|it| parse(it).is_ok());
+    // Some keys take any text, but no value begins with a curly quote.
+    let first = value.trim_start_matches('[').chars().take(1);
+    let valid = valid.filter(|_| wire::text::lookalike(&String::from_iter(first)).is_none());
     valid.ok_or_else(|| match wire::text::lookalike(value) {
         Some(cause) => format!("is invalid, because {cause}"),
         None => format!("is invalid: expected {}", key.allowed),

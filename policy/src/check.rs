@@ -8,6 +8,7 @@ use crate::{Party, Ports, Question, Relation, Table, Target};
 use problem::Warning;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::Name;
+use wire::packet::protocol::{TCP, UDP};
 
 /// The result of [`Table::check`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -131,7 +132,8 @@ impl Table {
     fn unmet(&self, section: &Section) -> Option<Warning> {
         let expects_allowed = section.kind == SectionKind::Expect { is_allowed: true };
         let reason = section.pairs().find_map(|(from, to)| {
-            let is_tested = |party: &usize| !expects_allowed || self.is_promised(*party, from, to);
+            let is_tested =
+                |party: &usize| self.is_tested(*party, [from, &to.selector], expects_allowed);
             let tested =
                 |parties: &[usize]| Vec::from_iter(parties.iter().copied().filter(is_tested));
             let sources = tested(self.matching(from));
@@ -148,11 +150,16 @@ impl Table {
                         .filter(|it| self.is_meant(*it, &to.selector));
                     pairs.find_map(|pair| self.login_failure(pair, from, account, expects_allowed))
                 }
-                (None, None) => self.targets(to).into_iter().find_map(|(target, parties)| {
-                    let ends = [sources.clone(), tested(&parties)];
-                    let found = self.counterexample(ends, &to.selector, &target, expects_allowed);
-                    Some(self.explain(&found?).reason)
-                }),
+                (None, None) => self
+                    .targets(to)
+                    .into_iter()
+                    .chain(self.unpublished(to).filter(|_| !expects_allowed))
+                    .find_map(|(target, parties)| {
+                        let ends = [sources.clone(), tested(&parties)];
+                        let found =
+                            self.counterexample(ends, &to.selector, &target, expects_allowed);
+                        Some(self.explain(&found?).reason)
+                    }),
             }
         })?;
         Some(Warning::ExpectationUnmet {
@@ -162,15 +169,35 @@ impl Table {
         })
     }
 
-    /// Whether `is = "allowed"` is about a party. The stand-ins of its own selectors have the least
-    /// access, so the others add nothing. A new private replica or phone must not break it.
-    fn is_promised(&self, party: usize, from: &Selector, to: &Destination) -> bool {
+    /// Whether an expectation with these ends is about a party that they match.
+    ///
+    /// For `is = "allowed"`, the stand-ins of its own selectors have the least access, so the others
+    /// add nothing. A new private replica or phone must not break it. For `is = "denied"`, a future
+    /// guest with a tag counts only for that tag, or nothing could be denied to `guest:*`.
+    fn is_tested(&self, party: usize, ends: [&Selector; 2], expects_allowed: bool) -> bool {
         let Some(selector) = self.stands_for(party) else {
-            return !self.is_private[party];
+            return !expects_allowed || !self.is_private[party];
         };
-        let is_guest_of_user = matches!(self.parties[party], Party::Machine(at)
-            if self.inventory.machines[at].host.is_some() && self.inventory.machines[at].owner.is_some());
-        !is_guest_of_user && [from.without_account(), &to.selector].contains(&selector)
+        let is_named = ends.map(Selector::without_account).contains(&selector);
+        let guest = match self.parties[party] {
+            Party::Machine(at) => Some(&self.inventory.machines[at]).filter(|it| it.host.is_some()),
+            Party::Subnet(_) | Party::Internet(_) => None,
+        };
+        let has_tag = guest.is_some_and(|it| !it.tags.is_empty());
+        if expects_allowed {
+            is_named && !has_tag && guest.is_none_or(|it| it.owner.is_none())
+        } else {
+            is_named || !has_tag
+        }
+    }
+
+    /// The stand-ins for a service without a known port, with all ports that it may get.
+    fn unpublished(&self, to: &Destination) -> Option<(Target, Vec<usize>)> {
+        let is_open = matches!(to.selector, Selector::Service(_)) && to.ports.is_none();
+        let mut parties = self.matching(&to.selector).to_vec();
+        parties.retain(|party| self.stands_for(*party).is_some());
+        let ports = Ports::of_protocol(TCP).union(&Ports::of_protocol(UDP));
+        is_open.then(|| (Some(ports).into(), parties))
     }
 
     fn counterexample(

@@ -96,7 +96,7 @@ pub enum DnsError {
     #[error("this CNAME would lead back to itself: choose another target")]
     Loop,
     /// There is nothing to remove.
-    #[error("there is no such entry: `hopmesh dns` lists all")]
+    #[error("there is no such entry: `hopmesh dns` lists all, and name servers need --forward")]
     NotFound,
     /// A limit is reached: its number, and what it counts.
     #[error("there can be at most {0} {1}: remove some")]

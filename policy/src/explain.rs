@@ -161,7 +161,7 @@ impl Table {
 
         if found.is_empty() {
             return Err(format!(
-                "{text:?} matches nothing in this network: `hopmesh peers`, `hopmesh guest list` \
+                "{text:?} matches nothing in this network: `hopmesh machines`, `hopmesh user list` \
                  and `hopmesh services` list the names"
             ));
         }

@@ -42,13 +42,13 @@ impl Table {
             for selector in selectors.chain(&users) {
                 future.add_if_known(selector);
             }
-            future.add_guests_of_users();
+            future.add_guests();
         }
         future.compile(self.document.clone(), &[])
     }
 
-    /// Two tables for [`crate::compare`]. They have stand-ins for the names in new statements that
-    /// match nothing.
+    /// Two tables for [`crate::compare`]. They have stand-ins for the names in new
+    /// statements that would otherwise concern no pair of parties.
     #[must_use]
     pub fn for_preview(
         [before, after]: [Arc<Document>; 2],
@@ -58,24 +58,37 @@ impl Table {
         let prefixes = Vec::from_iter(before.prefixes().chain(after.prefixes()));
         let present = Self::compile(after.clone(), inventory, &prefixes);
 
-        let old = BTreeSet::from_iter(before.rules().flat_map(Section::pairs));
-        let statements = after.rules().flat_map(Section::pairs);
+        let [old, new] =
+            [&before, &after].map(|it| BTreeSet::from_iter(it.rules().flat_map(Section::pairs)));
         let mut future = Future::new(&present, prospects);
-        for (from, to) in statements.filter(|it| !old.contains(it)) {
-            for selector in [from, &to.selector] {
-                if present.matching(selector).is_empty() {
-                    future.add_if_known(selector);
-                }
+        for (from, to) in new.difference(&old) {
+            let ends = [*from, &to.selector];
+            let [sources, destinations] = ends.map(|it| present.matching(it));
+            let is_alone = sources.len() == 1 && sources == destinations;
+            for selector in ends
+                .into_iter()
+                .filter(|it| is_alone || present.matching(it).is_empty())
+            {
+                future.add_once(selector.without_account());
             }
         }
         [before.clone(), after].map(|document| future.compile(document, &prefixes))
     }
 
-    /// The same document, with stand-ins for those ends of a question that match nothing.
+    /// The same document, with stand-ins for the ends of a question that has no pair of parties.
     #[must_use]
     pub fn for_question(self, ends: [&str; 2], prospects: &Prospects) -> Self {
         let mut future = Future::new(&self, prospects);
-        for end in ends.into_iter().filter(|it| self.find(it, None).is_err()) {
+        let parties = ends.map(|end| {
+            let found = self.find(end, None).unwrap_or_default();
+            BTreeSet::from_iter(found.into_iter().map(|(_, party)| party))
+        });
+        let is_alone = parties[0].len() == 1 && parties[0] == parties[1];
+        let lacking = ends
+            .into_iter()
+            .zip(&parties)
+            .filter(|(_, it)| is_alone || it.is_empty());
+        for (end, _) in lacking {
             if let Ok(destination) = Destination::of_question(end) {
                 future.add_if_known(&destination.selector);
             }
@@ -137,7 +150,12 @@ impl<'a> Future<'a> {
     fn add_if_known(&mut self, selector: &Selector) {
         let selector = selector.without_account();
         if !self.added.contains(selector) && self.is_known(selector) {
-            self.added.insert(selector.clone());
+            self.add_once(selector);
+        }
+    }
+
+    fn add_once(&mut self, selector: &Selector) {
+        if self.added.insert(selector.clone()) {
             self.add(selector);
         }
     }
@@ -223,19 +241,22 @@ impl<'a> Future<'a> {
         }
     }
 
-    /// Users add their own guests, which rules for `guest:*` then match.
-    fn add_guests_of_users(&mut self) {
-        let of_user = |(party, selector): (&Party, &Selector)| {
+    /// A guest can have a user or a tag too, and rules for `guest:*` then match it.
+    fn add_guests(&mut self) {
+        let traits = |(party, selector): (&Party, &Selector)| {
             let Party::Machine(at) = party else {
                 return None;
             };
-            let owner = self.inventory.machines[*at].owner.clone()?;
-            Some((owner, selector.clone()))
+            let Machine { owner, tags, .. } = &self.inventory.machines[*at];
+            (owner.is_some() || !tags.is_empty())
+                .then(|| (selector.clone(), owner.clone(), tags.clone()))
         };
-        for (owner, selector) in BTreeSet::from_iter(self.stand_ins.iter().filter_map(of_user)) {
+        for (selector, owner, tags) in BTreeSet::from_iter(self.stand_ins.iter().filter_map(traits))
+        {
             self.add_machine(&selector, |it| {
                 it.host = Some(it.name.clone());
-                it.owner = Some(owner);
+                it.owner = owner;
+                it.tags = tags;
             });
         }
     }

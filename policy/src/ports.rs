@@ -47,7 +47,7 @@ impl Ports {
         }
     }
 
-    fn of_protocol(protocol: u8) -> Self {
+    pub(crate) fn of_protocol(protocol: u8) -> Self {
         let first = Traffic::new(protocol, 0).0;
         Self::of(first..first + PORTS)
     }

@@ -43,7 +43,7 @@ fn in_userspace_an_exit_is_said_to_cover_only_the_proxy() {
     let said = daemon.run(&["exit", "use", "b"]).out;
     assert_eq!(
         said,
-        "Only the connections of the proxy, forward and nc now go through b.\n"
+        "Only the connections of the proxy, forward and nc are now sent to b.\n"
     );
 }
 
@@ -100,7 +100,7 @@ fn exit_use_selects_an_exit_or_none() {
     let words = ["exit", "use", "b", "--allow-lan"];
     assert_eq!(
         daemon.run(&words).out,
-        "All traffic of this machine now goes through b; local networks remain reachable.\n"
+        "All traffic of this machine is now sent to b; local networks remain reachable.\n"
     );
     let json = daemon.run(&["exit", "use", "b", "--json"]).json();
     assert_eq!(

@@ -214,8 +214,8 @@ fn invite_assign_revoke_down_leave() {
                     "warning_details": [], "open_invites": [], "cancelled_invites": [], "kept_members": [],
                     "guests": [] }),
         ),
-        (&["down"], json!({ "ok": true })),
-        (&["leave"], json!({ "ok": true })),
+        (&["down"], json!({ "ok": true, "changed": false })),
+        (&["leave"], json!({ "ok": true, "changed": true })),
     ] {
         let done = daemon.run(&[arguments, &["--json"]].concat());
         assert_eq!(done.code, 0, "{done:?}");

@@ -104,23 +104,25 @@ impl api::membership_server::Membership for ControlThread {
             return self.rename_here(None, name).await.map(Response::new);
         };
 
-        // A guest keeps no former name by which a repetition could find it.
-        let reply = api::RenameReply {
-            node: name.to_string(),
-            former_name: machine.clone(),
-            ..<_>::default()
-        };
-        let description = format!("name {machine} {name}");
-        let renamed = self.remove_once(description, async {
+        let renamed = async {
             match self
                 .rename_by_request(machine.clone(), name.clone())
                 .await?
             {
                 Some(reply) => Ok(reply),
-                None => self.rename_here(Some(machine), name).await,
+                None => self.rename_here(Some(machine.clone()), name.clone()).await,
             }
-        });
-        Ok(Response::new(renamed.await?.unwrap_or(reply)))
+        };
+
+        // A guest keeps no former name, so a repetition must find it by its new one.
+        let reply = match self
+            .remove_once(format!("name {machine} {name}"), renamed)
+            .await?
+        {
+            Some(reply) => reply,
+            None => self.rename_here(Some(name.to_string()), name).await?,
+        };
+        Ok(Response::new(reply))
     }
 
     async fn assign(&self, call: Request<api::AssignRequest>) -> Reply<api::AssignReply> {

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use hopmesh::engine::Effect;
 use hyper::header::HeaderValue;
+use overlay::Node;
 use tonic::{Code, Status};
 
 use crate::control::GrpcFuture;
@@ -40,6 +41,24 @@ impl ControlThread {
     /// Notes an effect that no transaction has seen.
     pub(crate) fn note_change(&self, is_changed: bool) {
         self.outcome.note(Some(is_changed.into()));
+    }
+
+    /// Checks a name that a call takes from machines or users, such as a tag. If none has it, and
+    /// none has lost it through this machine, it is probably mistyped, and the access would stay.
+    pub(super) async fn must_have_existed(
+        &self,
+        description: String,
+        exists: impl FnOnce(&Node) -> bool + Send + 'static,
+    ) -> Result<(), Status> {
+        let checked = self.run(move |driver| {
+            if exists(&driver.node) {
+                driver.note_completed(description);
+            } else if !driver.has_completed(&description) {
+                return Err(Status::not_found(format!("there is no {description}")));
+            }
+            Ok(())
+        });
+        checked.await
     }
 
     /// Makes a change after which its subject no longer exists, and remembers it by `description`.

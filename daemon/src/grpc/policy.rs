@@ -217,6 +217,15 @@ impl api::policy_server::Policy for ControlThread {
             return Err(invalid(format!("{tag} cannot be both added and removed")));
         }
 
+        for tag in remove.clone() {
+            let description = format!("tag {tag}");
+            let exists = move |node: &overlay::Node| {
+                let machines = node.access().inventory().machines;
+                machines.iter().any(|machine| machine.tags.contains(&tag))
+            };
+            self.must_have_existed(description, exists).await?;
+        }
+
         // The reply is about `machine`, which comes last.
         let changed = self.decide(move |node, now| {
             machines.iter().try_fold(<_>::default(), |_, machine| {

@@ -106,11 +106,8 @@ fn split_gone(driver: &Driver, selectors: Vec<String>) -> (Vec<api::RevokeReply>
     let node = &driver.node;
     let (mut gone, mut others) = (vec![], vec![]);
     for selector in selectors {
-        let is_unknown = !node.naming().is_guest(&selector)
-            && matches!(
-                select_node(node, &selector, clock::now()),
-                Err(CommandError::NoSuchNode(_))
-            );
+        let is_unknown = matches!(node.select(&selector), Err(CommandError::NoSuchNode(_)))
+            && select_node(node, &selector, clock::now()).is_err();
         let former = is_unknown.then(|| node.select_gone(&selector)).flatten();
         let (name, id) = match former {
             Some(former) => (former.name.to_string(), former.node.to_string()),
@@ -133,14 +130,22 @@ fn split_gone(driver: &Driver, selectors: Vec<String>) -> (Vec<api::RevokeReply>
 
 /// Whether this machine or an admin has removed a guest with the name in this selector.
 pub(super) fn is_removed_guest(driver: &Driver, selector: &str) -> bool {
-    let name = selector.split(['.', '@']).next().unwrap_or_default();
-    let name = name.to_ascii_lowercase();
+    let selector = selector.to_ascii_lowercase();
+    let (name, place) = selector.split_once(['.', '@']).unwrap_or((&selector, ""));
+    let zone = driver
+        .settings()
+        .dns
+        .zone(driver.node.naming().zone().network.as_str());
+    let is_place = ["", &zone].contains(&place) || driver.node.select(place).is_ok();
+
     let mut by_admins = driver.node.ledger().removed_guests();
-    by_admins.any(|it| it.name.as_str() == name) || driver.has_completed(&format!("guest {name}"))
+    is_place
+        && (by_admins.any(|it| it.name.as_str() == name)
+            || driver.has_completed(&format!("guest {name}")))
 }
 
-/// Revokes machines with this node's own authority. A member's own guests go last: their removal is
-/// no entry of the ledger, so it can neither fail nor be taken back.
+/// Revokes machines with this node's own authority. Its own guests go last, because that cannot fail,
+/// and cannot be taken back either.
 fn revoke_here(
     driver: &mut Driver,
     selectors: &[String],
@@ -149,10 +154,10 @@ fn revoke_here(
 ) -> Result<Vec<api::RevokeReply>, CallError> {
     // Entries may have arrived since the first check.
     let now = clock::now();
-    let is_admin = driver.node.claims().roles.admin;
+    let own = driver.node.claims().node;
     let (own_guests, others): (Vec<_>, Vec<_>) = select(&driver.node, selectors, with_added, now)?
         .into_iter()
-        .partition(|target| !is_admin && matches!(target, Target::Guest(_)));
+        .partition(|target| matches!(target, Target::Guest(guest) if guest.host == own));
 
     let revoked = driver.transact(|driver| {
         let revoked = revoke(&mut driver.node, others, keeps_invites, now)?;
@@ -168,11 +173,17 @@ fn revoke_here(
     Ok([removed, revoked].concat())
 }
 
-/// A host closes the tunnel of its own guest, so no other machine has to enforce that.
+/// A host closes the tunnel of its own guest, even if it cannot save an admin's entry about that.
 fn remove_own_guest(driver: &mut Driver, selector: &str) -> Result<(), CallError> {
-    let removed =
-        driver.transact(|it| Ok(it.node.naming_mut().revoke_guest(selector, clock::now())?))?;
-    driver.note_completed(format!("guest {}", removed.guest.name));
+    let (name, now) = (
+        driver.node.naming().select_guest(selector)?.name,
+        clock::now(),
+    );
+    let revoked = driver.transact(|it| Ok(it.node.naming_mut().revoke_guest(selector, now)?));
+    if revoked.is_err() {
+        driver.transact(|it| Ok(it.node.naming_mut().remove_guest(&name, now)?))?;
+    }
+    driver.note_completed(format!("guest {name}"));
     Ok(())
 }
 

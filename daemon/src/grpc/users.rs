@@ -172,6 +172,20 @@ impl api::users_server::Users for ControlThread {
             return Err(invalid(format!("{user} cannot be both added and removed")));
         }
 
+        if add.is_empty() {
+            let wanted = group.clone();
+            let exists = move |node: &Node| {
+                let mut users = node.ledger().verdict().users.keys();
+                users.any(|it| {
+                    node.ledger()
+                        .user(it)
+                        .is_some_and(|it| it.groups.contains(&wanted))
+                })
+            };
+            self.must_have_existed(format!("group {group}"), exists)
+                .await?;
+        }
+
         let name = group.to_string();
         let changed = self.decide(move |node, now| {
             node.users_mut().change_group(&group, &add, &remove, now)?;

@@ -15,7 +15,8 @@ const CHANGES: &[&str] = &[
     "rename b nas",
     "assign nas NET.0.77",
     "tag nas server",
-    "tag nas --add backup",
+    "tag nas --add backup --add old",
+    "tag nas --remove old",
     "promote nas",
     "demote nas",
     "delegate nas mail",
@@ -27,7 +28,9 @@ const CHANGES: &[&str] = &[
     "services remove web",
     "record put notes/door open",
     "record remove notes/door",
-    "guest remove phone",
+    "rename phone watch",
+    "guest remove watch",
+    "revoke radio",
     "route advertise 192.168.9.0/24",
     "route approve a 192.168.9.0/24",
     "route prefer 192.168.9.0/24 a",
@@ -42,6 +45,7 @@ const CHANGES: &[&str] = &[
     "invite provisional off",
     "invite remove INVITE",
     "user add ana --group ops",
+    "user add bob --no-invite",
     "user limit ana 3",
     "user suspend ana",
     "user resume ana",
@@ -70,7 +74,11 @@ const CREATIONS: &[&str] = &[
 /// Commands for something that has never existed.
 const MISTAKES: &[&str] = &[
     "rename nosuch other",
+    "rename phone watch",
     "tag nosuch server",
+    "tag nas --remove nosuch",
+    "revoke radio.nosuch.example",
+    "group remove nosuch bob",
     "revoke nosuch",
     "revoke nas nosuch",
     "approve nosuch",
@@ -155,7 +163,9 @@ fn every_change_is_whole_or_absent_and_can_be_repeated() {
         member.join(&admin.text("invite", "invite"));
     }
     c.json(&["exit", "offer"]);
-    admin.text("guest add phone", "configuration");
+    for guest in ["phone", "radio"] {
+        admin.text(&format!("guest add {guest}"), "configuration");
+    }
     wait_until("a knows the exit", DEADLINE, || {
         (admin.json("exit list")["exits"][0]["node"] == "c").then_some(())
     });

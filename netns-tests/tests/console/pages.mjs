@@ -19,7 +19,7 @@ const PAGES = {
   "/add/phone": ["Show QR code"],
   "/services": ["https://wiki.home.internal", "postgres.home.internal:5432"],
   "/dns": ["films.home.internal", "corp.example"],
-  "/routes": ["Needs approval", "Reachable"],
+  "/routes": ["Needs approval", /Reachable|does not let this machine reach the internet through gateway/],
   "/access": ["tag:staff"],
   "/access/table": ["exit:gateway"],
   "/access/history": ["by desk"],

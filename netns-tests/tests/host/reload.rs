@@ -51,7 +51,7 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
     let pings = b.ping_on(up.v4.into(), 20);
     assert_eq!(
         reload(&a),
-        json!({ "applied": [], "at_start": [], "at_joining": [], "overridden": [] })
+        json!({ "applied": [], "at_start": [], "at_joining": [], "overridden": [], "changed": false })
     );
     assert_eq!(scraped(&a), None);
     a.configure(&format!(

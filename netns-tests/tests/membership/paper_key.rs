@@ -60,7 +60,7 @@ fn an_erased_root_key_is_borrowed_for_one_command_and_never_stored() {
     a.refused(&["demote", "b"], &["root key"]);
     let copy = a.json(&["--root-key", path, "recovery", "create"]);
     assert_eq!(copy["keys"][0]["line"], line);
-    a.refused(&["recovery", "erase"], &["does not store"]);
+    assert_eq!(a.json(&["recovery", "erase"])["changed"], false);
 
     a.json(&["--root-key", path, "demote", "b"]);
     assert_eq!(a.json(&words("machines show b"))["roles"][0], "member");

@@ -60,7 +60,10 @@ fn a_change_of_an_outdated_version_is_refused() {
     let late = policy(&a, "set", &opening(&[1, 2, 4]), &["--if-unchanged", &seen]);
     assert!(late.stdout.contains(r#""code":"outdated""#), "{late:?}");
     await_answer(&a, 4, false);
-    let _ = policy(&a, "set", &opening(&[4]), &["--if-unchanged", &digest()]).ok();
+    let seen = digest();
+    for _repetition in 0..2 {
+        let _ = policy(&a, "set", &opening(&[4]), &["--if-unchanged", &seen]).ok();
+    }
     await_answer(&b, 4, true);
 }
 

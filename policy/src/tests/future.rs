@@ -39,6 +39,9 @@ fn an_expectation_holds_only_if_no_future_machine_contradicts_it() {
         (("user:bob", "node:hq"), ("group:dev", "node:hq", "allowed"), "group:dev (future"),
         (("guest:*", "node:hq"), ("user:bob", "node:hq", "denied"), "user:bob (future guest)"),
         (("node:*", "node:hq"), ("user:bob", "node:hq", "allowed"), ""),
+        (("guest:*", "node:hq"), ("tag:invited", "node:hq", "denied"), "tag:invited (future guest)"),
+        (("tag:ci", "node:hq"), ("guest:*", "node:hq", "denied"), ""),
+        (("node:*", "node:hq"), ("tag:invited", "node:hq", "allowed"), ""),
         (("user:*", "same-owner"), ("group:ops", "same-owner", "allowed"), ""),
         (("user:*", "same-owner"), ("group:ops", "group:ops", "allowed"), "no rule allows"),
         (("node:*", "node:hq"), ("tag:invited", "node:hq", "denied"), "tag:invited"),
@@ -145,4 +148,26 @@ fn a_question_can_name_a_known_tag_without_machines() {
         ["tag:ci", "user:ana", "tag:cii"].map(ask),
         [Some(true), Some(false), None]
     );
+}
+
+#[test]
+fn an_unpublished_service_may_get_any_port() {
+    let rules = deny_except(&[("tag:ci", "everyone tcp/443"), ("node:hq", "service:git")]);
+    let denied = |to| format!("{rules}[[expect]]\nfrom = 'tag:ci'\nto = '{to}'\nis = 'denied'\n");
+    assert!(
+        failures(&denied("service:git"))
+            .concat()
+            .contains("tcp/443")
+    );
+    assert!(failures(&denied("service:git tcp/3000")).is_empty());
+}
+
+#[test]
+fn a_preview_shows_a_rule_among_the_machines_of_a_tag_that_has_only_one() {
+    let rule = ("tag:server", "tag:server ssh:root");
+    let documents =
+        [&[][..], &[rule]].map(|it| Arc::new(Document::parse(&deny_except(it)).unwrap()));
+    let [before, after] = Table::for_preview(documents, office(), &prospects());
+    let is_root = |it: &crate::AccessChange| it.is_gained && format!("{it:?}").contains("root");
+    assert!(compare(&before, &after).iter().any(is_root));
 }

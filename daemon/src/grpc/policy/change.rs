@@ -70,7 +70,10 @@ impl ControlThread {
         let policy = self.policy().await?;
         let current = policy.signed.clone().unwrap_or_default();
         let digest = files::digest(&current);
-        if change.digest.as_ref().is_some_and(|seen| *seen != digest) {
+        // The repetition of a change that has succeeded has an old digest.
+        let name = Some(change.document.as_str()).filter(|it| !it.is_empty());
+        let is_signed = current.get(name.unwrap_or(RULES)) == Some(&change.text);
+        if !is_signed && change.digest.as_ref().is_some_and(|seen| *seen != digest) {
             return Err(status(CommandError::PolicyChanged));
         }
 

@@ -4,7 +4,7 @@
 
 use std::fs;
 
-use netns_tests::{DEADLINE, Done, Lab, Machine};
+use netns_tests::{DEADLINE, Done, Lab, Machine, await_output};
 
 use super::row;
 
@@ -83,7 +83,7 @@ const LIMITS: &[Limit] = &[
     limit("guests of a machine", 256, "", Repeat("guest add gN")),
     limit("subnets of a router", 64, "45 of IPv6, or 25 if those are translated", Repeat("route advertise 172.16.N.0/24")),
     limit("approved subnets of a router", 64, "", Repeat("route approve a 172.17.N.0/24")),
-    limit("prefixes and domains in `--only` or `--except`", 1024, "", Extend("exit use auto", "--only 2001:db8:N::/48")),
+    limit("prefixes and domains in `--only` or `--except`", 1024, "", Extend("exit use b", "--only 2001:db8:N::/48")),
     limit("services of a machine", 256, "a removed one counts for two hours", Repeat("publish sN --port 80 --health none")),
     limit("proxied services of a machine", 32, "with a TUN device", Repeat("publish pN --port 10N --to 192.0.2.9:80 --health none")),
     limit("labels of a service", 16, "", Extend("publish web --port 80", "--label kN=v")),
@@ -144,6 +144,13 @@ impl Limit {
         let a = lab.machine("a");
         a.up();
         a.allow_everything();
+        let _exit = self.input.contains("--only").then(|| {
+            let b = lab.machine("b");
+            b.join(&a.invite(&[]));
+            b.json(&["exit", "offer"]);
+            await_output(&a, "exit list", r#""node":"b""#);
+            b
+        });
 
         let first = if matches!(self.probe, Repeat(_)) {
             1

@@ -398,7 +398,7 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     assert!(holds_a_version(&lab, 2));
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     assert!(reaches(&mut lab, 0, 2), "a later rule must apply");
-    assert!(!reaches(&mut lab, 2, 0));
+    assert_eq!(document(&lab, 2), only(&["node:a"]));
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 import { html, useEffect } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
-import { act, view } from "../server.js";
+import { act, useActions, view } from "../server.js";
 import { abridged, count, words } from "../text.js";
 import { ask } from "../ui/dialog.js";
+import { ActionButton } from "../ui/elements.js";
 import { Field } from "../ui/form.js";
 import { revokeAll } from "./machine-actions.js";
 
@@ -12,12 +13,15 @@ import { revokeAll } from "./machine-actions.js";
 export function SelectionActions({ selected, setSelected }) {
   const machines = [...selected.values()];
   const clear = () => setSelected(() => new Map());
+  // The node is asked about the machine that is the hardest to revoke.
+  const hardest = machines.find((it) => it.is_self) ?? machines.find((it) => it.roles.includes("admin")) ?? machines[0];
+  const actions = useActions(hardest.ipv6);
   useDeselectionOfRemoved(selected, setSelected);
   return html`
     <div class="actions selection" role="group" aria-label="Selected machines">
       <span>${count(machines.length, "machine")} selected</span>
       <button onClick=${() => changeTags(machines, clear)}>Edit tags</button>
-      ${!machines.some(({ is_self }) => is_self) && html`<button class="destructive" onClick=${() => revoke(machines, clear)}>Revoke</button>`}
+      <${ActionButton} action=${actions.revoke} text="Revoke" class="destructive" onClick=${() => revoke(machines, clear)} />
       <button class="plain" onClick=${clear}>Clear</button>
     </div>`;
 }
