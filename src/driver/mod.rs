@@ -244,14 +244,16 @@ impl Driver {
             guest_thread,
         ));
 
-        let addresses = driver.host.own_ips();
-        driver
-            .services
-            .start(&mut driver.node, addresses, &driver.settings);
-
+        driver.start_services();
         driver.protect_host().await;
         tracing::info!(interface = %driver.host.name(), "up");
         Ok(driver)
+    }
+
+    fn start_services(&mut self) {
+        let addresses = self.host.own_ips();
+        self.services
+            .start(&mut self.node, addresses, &self.settings);
     }
 
     /// Restores anything that changed before we subscribed to changes, and starts the firewall.

@@ -134,10 +134,10 @@ impl From<anyhow::Error> for Failure {
 impl From<tonic::Status> for Failure {
     fn from(status: tonic::Status) -> Self {
         let message = describe(&status);
-        match status.code() {
-            Code::InvalidArgument => Self::Usage(message),
-            code => Self::Coded(code_name(code), message),
+        if status.code() == Code::InvalidArgument {
+            return Self::Usage(message);
         }
+        Self::Coded(code_name(status.code()), message)
     }
 }
 

@@ -1,7 +1,5 @@
 //! Several admins edit the policy: at the same time, and on both sides of a partition.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
-
 use netns_tests::{DEADLINE, Done, Lab, Machine, await_output, wait_until, words};
 
 /// A policy that opens these TCP ports, with a rule for each.

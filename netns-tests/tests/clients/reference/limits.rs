@@ -152,10 +152,11 @@ impl Limit {
             b
         });
 
-        let first = if matches!(self.probe, Repeat(_)) {
-            1
-        } else {
-            self.max
+        let first = match self.probe {
+            // `up` has made one.
+            Repeat("invite") => 2,
+            Repeat(_) => 1,
+            Extend(..) | Length(_) | File(..) => self.max,
         };
         for size in first..=self.max {
             let done = self.probe.run(&a, size);
