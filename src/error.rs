@@ -7,6 +7,7 @@ use std::fmt;
 
 use overlay::CommandError;
 use policy::dns::DnsError;
+use wire::user::UserRefusal;
 
 use crate::host::RequestError;
 use crate::store::StoreError;
@@ -165,6 +166,7 @@ fn of_command(error: &CommandError) -> CallError {
         | CommandError::NoSuchGuest(..)
         | CommandError::NoSuchUser(_)
         | CommandError::NoSuchWorkload(_)
+        | CommandError::Refused(UserRefusal::NoSuchLogin)
         | CommandError::Dns(DnsError::NotFound)
         | CommandError::NoSuchRoute(..) => CallErrorKind::NotFound,
         CommandError::Expiry

@@ -17,7 +17,7 @@ use cmdline::arguments::{
 use cmdline::ready::{Change, Prepared, announce, require_membership};
 use cmdline::{Context, Failure};
 use platform::advice::privileged;
-use platform::{clock, process, service};
+use platform::{clock, paths, process, service};
 use serde_json::json;
 
 use super::client::Daemon;
@@ -232,7 +232,8 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
     let is_enabled = starts_at_boot(context);
     context.changes.note(is_enabled);
     // A member that is down already is no error. Its service may still have to be disabled.
-    let is_member = context.state_dir().is_none() && !context.lacks_membership();
+    let is_member =
+        !context.lacks_membership() && !paths::lacks_membership(&context.paths.state_dir);
     let daemon = if is_enabled || is_member {
         Daemon::find(context)?
     } else {
@@ -266,16 +267,19 @@ fn down(context: &mut Context<'_>) -> Result<(), Failure> {
 
 fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
     context.require_named_network()?;
-    match Daemon::find(context)? {
+    let daemon = Daemon::find(context)?;
+    let is_member = daemon.is_some() || !paths::lacks_membership(&context.paths.state_dir);
+    context.changes.note(is_member);
+    match daemon {
         Some(daemon) => {
             let request = api::LeaveRequest { force };
             daemon.call(async |client| client.daemon().leave(request).await)?;
         }
+        None if has_left(context) => return done(context, "this machine is not a member"),
         None if force => hopmeshd::run(context, &["leave", "--force"])?,
         None => hopmeshd::run(context, &["leave"])?,
     }
 
-    context.changes.note(true);
     shares::stop_all(context);
     // Without a membership, the service does nothing even if it remains enabled.
     if has_service(context) && process::effective_uid() == 0 {
@@ -298,6 +302,14 @@ fn leave(force: bool, context: &mut Context<'_>) -> Result<(), Failure> {
         "this machine is no longer a member, and no longer trusts its CA".to_owned()
     };
     done(context, &outcome)
+}
+
+/// Whether there is nothing to leave. A former network leaves no trace, so beside another one, its
+/// name cannot be told from a typing error.
+fn has_left(context: &Context<'_>) -> bool {
+    matches!(context.paths.state_dir.try_exists(), Ok(false))
+        && context.other_networks().is_empty()
+        && context.hidden_networks().is_empty()
 }
 
 fn done(context: &mut Context<'_>, what: &str) -> Result<(), Failure> {

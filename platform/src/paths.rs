@@ -39,6 +39,12 @@ pub fn unreadable_networks() -> Vec<String> {
     valid.filter(is_unreadable).collect()
 }
 
+/// Whether it is certain that a state directory holds no membership.
+#[must_use]
+pub fn lacks_membership(state_dir: &Path) -> bool {
+    matches!(state_dir.join(MEMBERSHIP_NAME).try_exists(), Ok(false))
+}
+
 /// The network that a command uses if none is named, on a machine in these networks.
 #[must_use]
 pub fn default_network(networks: &[String]) -> &str {

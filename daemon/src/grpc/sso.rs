@@ -119,16 +119,21 @@ impl api::sso_server::Sso for ControlThread {
         let user: Name = request.user.parse().map_err(invalid)?;
         let admin = parse_node(request.admin)?;
 
-        let confirmed = self.run(move |driver| {
-            let mut logins = driver.node.logins_mut();
-            logins
-                .confirm(user, &admin, request.machine)
-                .map_err(status)
-        });
-        if let Some(request) = confirmed.await? {
-            self.request(request).await?;
-        }
-        self.note_change(true);
+        let description = format!("login {user} {}", request.machine);
+        let confirmation = async {
+            let confirmed = self.run(move |driver| {
+                let mut logins = driver.node.logins_mut();
+                logins
+                    .confirm(user, &admin, request.machine)
+                    .map_err(status)
+            });
+            if let Some(request) = confirmed.await? {
+                self.request(request).await?;
+            }
+            self.note_change(true);
+            Ok(())
+        };
+        self.remove_once(description, confirmation).await?;
         Ok(Response::new(api::ConfirmLoginReply {}))
     }
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use netns_tests::{DEADLINE, Done, Lab, Machine, OwnDisk, await_output, wait_until, words};
+use netns_tests::{
+    DEADLINE, Done, IdentityProvider, Lab, Machine, OwnDisk, ProviderKind, await_output,
+    wait_until, words,
+};
 use serde_json::Value;
 
 const COMMANDS: &str = include_str!("../../../docs/reference/commands.md");
@@ -12,6 +15,7 @@ const COMMANDS: &str = include_str!("../../../docs/reference/commands.md");
 /// the files that they read, and `NET` is the first half of a mesh address.
 const CHANGES: &[&str] = &[
     "policy set DIR/access.toml",
+    "policy edit --yes",
     "rename b nas",
     "assign nas NET.0.77",
     "tag nas server",
@@ -63,6 +67,29 @@ const CHANGES: &[&str] = &[
     "trust --export DIR/home.crt",
     "install --root DIR/root",
     "uninstall --root DIR/root",
+    "cert --dir DIR/tls",
+    "ca extend 400",
+    "recovery create",
+];
+/// Commands for an identity provider, whose options are `PROVIDER`.
+const LOGIN_CHANGES: &[&str] = &[
+    "sso set PROVIDER --client-id hopmesh --domain example.org",
+    "sso set --period 30d",
+    "sso set --clear period",
+    "user link ana ana@example.org",
+    "user unlink ana",
+    "sso workload set ci PROVIDER --claim project=42 --tag ci",
+    "sso workload remove ci",
+    "sso remove",
+];
+/// Commands in an open network.
+const ADMISSION_CHANGES: &[&str] = &["network limit 50", "network close", "network open"];
+/// Commands that give up the root key, take it back, and end the membership.
+const LAST_CHANGES: &[&str] = &[
+    "recovery erase",
+    "recovery use --root-key DIR/root.key",
+    "down",
+    "leave --force",
 ];
 /// Commands whose every call creates something new.
 const CREATIONS: &[&str] = &[
@@ -70,6 +97,7 @@ const CREATIONS: &[&str] = &[
     "guest add tablet",
     "guest renew tablet",
     "ca replace",
+    "rotate-key",
 ];
 /// Commands for something that has never existed.
 const MISTAKES: &[&str] = &[
@@ -100,10 +128,9 @@ const READERS: &str = "status, machines, services, ip, ping, get, log, can, peer
     invite list, network list, network link, network status, dns list, ca show, guest list, route list, \
     exit list, policy show, policy test, policy status, policy log, user list, group list, sso show, \
     sso link, ssh check, ssh config, record get, record list, record watch";
-/// Changing commands that need more than this lab, such as an identity provider or an open network.
-const NOT_TRIED: &str = "up, join, reload, down, leave, cert, rotate-key, login, network open, \
-    network close, network limit, ca extend, policy edit, recovery, user approve, user link, \
-    user unlink, sso set, sso confirm, sso remove, sso workload set, ssh enable, ssh disable";
+/// Changing commands that need a terminal, a browser or a server. Their own tests check `changed`.
+const TRIED_ELSEWHERE: &str =
+    "up, join, reload, login, recovery renew, user approve, sso confirm, ssh enable, ssh disable";
 
 /// An admin with a disk of its own.
 struct Admin<'a> {
@@ -113,15 +140,29 @@ struct Admin<'a> {
     values: Vec<(&'static str, String)>,
 }
 
-impl Admin<'_> {
+impl<'a> Admin<'a> {
+    /// Creates a network with `up` and these options.
+    fn found(machine: &'a Machine, options: &str) -> Self {
+        let mut admin = Self {
+            machine,
+            disk: OwnDisk::new(machine),
+            values: vec![("DIR", machine.folder().display().to_string())],
+        };
+        let up = machine.adopt(admin.launch(format!("up --node-name a {options}").trim()));
+        let [first, second, ..] = up.v4.octets();
+        admin.values.push(("NET", format!("{first}.{second}")));
+        admin
+    }
+
     fn launch(&self, line: &str) -> netns_tests::Process {
         let values = self.values.iter();
         let line = values.fold(line.to_owned(), |line, (name, value)| {
             line.replace(name, value)
         });
         let wrap = self.disk.wrap();
-        self.machine
-            .launch(&wrap.each_ref().map(String::as_str), &words(&line), None)
+        let editor = ["env", "VISUAL=sed -i s/Ours/Mine/"];
+        let wrap = [&wrap.each_ref().map(String::as_str)[..], &editor].concat();
+        self.machine.launch(&wrap, &words(&line), None)
     }
 
     fn json(&self, line: &str) -> Value {
@@ -134,6 +175,32 @@ impl Admin<'_> {
             .as_str()
             .unwrap_or_else(|| panic!("{line}: {reply}"))
             .to_owned()
+    }
+
+    /// Runs each command on a full disk, with room, and once more.
+    fn check(&self, lines: &[&str]) {
+        let mut faults = vec![];
+        let mut refusals = 0;
+        for line in lines {
+            self.disk.fill(self.machine);
+            let mut first = self.json(line);
+            self.disk.make_room(self.machine);
+
+            // A command that has failed must have left all of its work to the next one.
+            if first["error"].is_string() {
+                refusals += 1;
+                first = self.json(line);
+            }
+            if first["changed"] != true {
+                faults.push(format!("{line}: {first}"));
+            }
+            let repeated = self.json(line);
+            if repeated["changed"] != CREATIONS.contains(line) {
+                faults.push(format!("{line}, repeated: {repeated}"));
+            }
+        }
+        assert!(faults.is_empty(), "{}", faults.join("\n"));
+        assert!(refusals > 0, "the disk must be full");
     }
 }
 
@@ -153,12 +220,7 @@ fn reply(done: &Done) -> Value {
 fn every_change_is_whole_or_absent_and_can_be_repeated() {
     let lab = Lab::new();
     let [a, b, c] = ["a", "b", "c"].map(|name| lab.machine(name));
-    let mut admin = Admin {
-        machine: &a,
-        disk: OwnDisk::new(&a),
-        values: vec![],
-    };
-    let [first, second, ..] = a.adopt(admin.launch("up --node-name a")).v4.octets();
+    let mut admin = Admin::found(&a, "");
     for member in [&b, &c] {
         member.join(&admin.text("invite", "invite"));
     }
@@ -174,44 +236,39 @@ fn every_change_is_whole_or_absent_and_can_be_repeated() {
         "# Ours.\ndefault = \"allow\"\n",
     )
     .unwrap();
-    admin.values = vec![
-        ("DIR", a.folder().display().to_string()),
-        ("NET", format!("{first}.{second}")),
-        ("INVITE", admin.text("invite", "id")),
-    ];
+    admin.values.push(("INVITE", admin.text("invite", "id")));
 
-    let mut faults = vec![];
-    let mut refusals = 0;
-    for line in CHANGES.iter().chain(CREATIONS) {
-        admin.disk.fill(&a);
-        let mut first = admin.json(line);
-        admin.disk.make_room(&a);
-
-        // A command that has failed must have left all of its work to the next one.
-        if first["error"].is_string() {
-            refusals += 1;
-            first = admin.json(line);
-        }
-        if first["changed"] != true {
-            faults.push(format!("{line}: {first}"));
-        }
-        let repeated = CHANGES.contains(line).then(|| admin.json(line));
-        if let Some(repeated) = repeated.filter(|it| it["changed"] != false) {
-            faults.push(format!("{line}, repeated: {repeated}"));
-        }
-    }
-    for line in MISTAKES {
-        let reply = admin.json(line);
-        if reply["code"] != "not-found" {
-            faults.push(format!("{line}: {reply}"));
-        }
-    }
-    assert!(faults.is_empty(), "{}", faults.join("\n"));
-    assert!(
-        refusals > CHANGES.len() / 2,
-        "the disk must be full: {refusals} refusals"
-    );
+    admin.check(CHANGES);
     await_output(&b, "machines show nas", "backup");
+    let replies = MISTAKES.iter().map(|line| (line, admin.json(line)));
+    let faults = Vec::from_iter(replies.filter(|(_, reply)| reply["code"] != "not-found"));
+    assert!(faults.is_empty(), "{faults:#?}");
+    admin.check(CREATIONS);
+}
+
+#[test]
+fn the_same_holds_for_single_sign_on() {
+    let lab = Lab::new();
+    let [a, host] = ["a", "provider"].map(|name| lab.machine(name));
+    let provider = IdentityProvider::start(ProviderKind::OidcProvider, &host, None);
+    let mut admin = Admin::found(&a, "");
+    let options = format!("--issuer {} --ca {}", provider.issuer, provider.ca());
+    admin.values.push(("PROVIDER", options));
+    fs::write(a.folder().join("access.toml"), "default = 'allow'").unwrap();
+    admin.check(&["policy set DIR/access.toml", "user add ana --no-invite"]);
+    admin.check(LOGIN_CHANGES);
+}
+
+#[test]
+fn the_same_holds_in_an_open_network_and_for_leaving() {
+    let lab = Lab::new();
+    let a = lab.machine("a");
+    let admin = Admin::found(&a, "--open");
+    admin.check(ADMISSION_CHANGES);
+
+    let key = admin.json("recovery create")["keys"][0]["line"].clone();
+    fs::write(a.folder().join("root.key"), key.as_str().unwrap()).unwrap();
+    admin.check(LAST_CHANGES);
 }
 
 #[test]
@@ -224,8 +281,15 @@ fn no_command_is_missing_from_these_lists() {
 
     let begins = |long: &str, short: &str| format!("{long} ").starts_with(&format!("{short} "));
     let is_listed = |command: &&&str| {
-        let mut tried = CHANGES.iter().chain(CREATIONS).chain(MISTAKES);
-        let mut others = READERS.split(", ").chain(NOT_TRIED.split(", "));
+        let lists = [
+            CHANGES,
+            LOGIN_CHANGES,
+            ADMISSION_CHANGES,
+            LAST_CHANGES,
+            CREATIONS,
+        ];
+        let mut tried = lists.into_iter().flatten();
+        let mut others = READERS.split(", ").chain(TRIED_ELSEWHERE.split(", "));
         tried.any(|line| begins(line, command))
             || others.any(|name| begins(command, name) || begins(name, command))
     };

@@ -15,7 +15,9 @@ const type = (text) => tab.fill({ "Text of access.toml": text });
 await refuseSecondAlias();
 await editNameServers();
 await showHealth();
+await showOfflineService();
 await showLimitsOfExit();
+await showChoiceOfExits();
 await approveExit();
 await changeSettings();
 await refuseEditOfSameRule();
@@ -30,6 +32,14 @@ async function signElsewhere(text) {
   await eventually(() => assert.equal(signed("deputy"), signed()));
   hopmesh("deputy", "policy set -", text);
   await eventually(() => assert.equal(signed(), text));
+}
+
+// Cuts a machine off until the work is done.
+async function whileCutOff(machine, work) {
+  const table = "add table inet cut; add chain inet cut out { type filter hook output priority 0; policy drop; }";
+  run(machine, ["nft", table]);
+  await work();
+  run(machine, ["nft", "delete table inet cut"]);
 }
 
 async function refuseSecondAlias() {
@@ -74,6 +84,14 @@ async function showHealth() {
   hopmesh("desk", "services remove printer");
 }
 
+async function showOfflineService() {
+  hopmesh("office", "publish scanner --port 6566 --protocol udp");
+  await tab.row("scanner").getByText("Not checked").waitFor();
+  await whileCutOff("office", () => tab.row("scanner").getByText("Machine offline").waitFor());
+  await tab.row("scanner").getByText("Not checked").waitFor();
+  hopmesh("office", "services remove scanner");
+}
+
 async function showLimitsOfExit() {
   hopmesh("office", "exit offer");
   await tab.load("/routes", "Reachable");
@@ -83,6 +101,18 @@ async function showLimitsOfExit() {
   hopmesh("desk", "exit use office --except 203.0.113.0/24 --allow-lan");
   await tab.see("Traffic for 203.0.113.0/24 bypasses the exit");
   hopmesh("desk", "exit use none");
+}
+
+async function showChoiceOfExits() {
+  hopmesh("deputy", "exit offer");
+  await tab.row("deputy").waitFor();
+  hopmesh("desk", "exit use office deputy --allow-lan");
+  await tab.row("office").getByText("selected").waitFor();
+  await tab.row("deputy").getByText("standby").waitFor();
+  hopmesh("desk", "exit use auto --allow-lan");
+  await tab.see("It chooses the fastest exit automatically");
+  hopmesh("desk", "exit use none");
+  hopmesh("deputy", "exit remove");
 }
 
 async function approveExit() {
@@ -159,13 +189,10 @@ async function keepComments() {
 async function undoAfterPartition() {
   const before = signed();
   await eventually(() => assert.equal(signed("deputy"), before));
-  run("deputy", [
-    "nft",
-    "add table inet cut; add chain inet cut out { type filter hook output priority 0; policy drop; }",
-  ]);
-  hopmesh("desk", "policy set -", before + rule("node:desk tcp/1"));
-  hopmesh("deputy", "policy set -", before + rule("node:deputy tcp/2"));
-  run("deputy", ["nft", "delete table inet cut"]);
+  await whileCutOff("deputy", () => {
+    hopmesh("desk", "policy set -", before + rule("node:desk tcp/1"));
+    hopmesh("deputy", "policy set -", before + rule("node:deputy tcp/2"));
+  });
   await eventually(() => assert.match(signed(), /tcp\/2"/));
   const merged = signed();
   hopmesh("desk", "policy set -", merged + rule("node:office udp/3"));

@@ -94,6 +94,8 @@ async function viewInSecondTab() {
   const second = new Tab(await admin.page.context().newPage());
   await second.load("/machines/laptop", "This tab is not authorized");
   assert.doesNotMatch(await second.page.locator("body").innerText(), /laptop|desk/);
+  await second.load("/add/phone", "This tab is not authorized");
+  await second.miss("Add a phone");
   assert.deepEqual(await admin.page.context().cookies(), []);
   await second.page.close();
 }

@@ -60,6 +60,7 @@ fn a_running_node_reloads_its_configuration_without_interruption() {
          [[service]]\nname = 'web'\nport = 80\n"
     ));
     let told = reload(&a);
+    assert_eq!(told["changed"], true);
     assert_eq!(
         told["applied"],
         json!(["log.level", "metrics.listen", "service"])

@@ -281,11 +281,10 @@ fn only_one_daemon_runs() {
 fn commands_report_that_no_daemon_is_running() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    let commands: [&[&str]; 7] = [
+    let commands: [&[&str]; 6] = [
         &["status"],
         &["peers"],
         &["invite"],
-        &["down"],
         &["ping", "b"],
         &["assign", "b", "10.0.0.1"],
         &["revoke", "b"],
@@ -296,6 +295,7 @@ fn commands_report_that_no_daemon_is_running() {
         }
     };
     all_say_so();
+    a.refused(&["down"], &["run"]);
     a.up();
     a.kill();
     // Now the socket of the killed daemon still exists.

@@ -56,7 +56,8 @@ fn an_erased_root_key_is_borrowed_for_one_command_and_never_stored() {
     let file = a.folder().join("root.key");
     fs::write(&file, line).expect("the test's folder must be writable");
     let path = file.to_str().expect("the path must be UTF-8");
-    a.json(&["--root-key", path, "recovery", "renew"]);
+    let renewed = a.json(&["--root-key", path, "recovery", "renew"]);
+    assert_eq!(renewed["changed"], false, "nothing is due");
     a.refused(&["demote", "b"], &["root key"]);
     let copy = a.json(&["--root-key", path, "recovery", "create"]);
     assert_eq!(copy["keys"][0]["line"], line);

@@ -314,4 +314,5 @@ fn invalid_revocations_are_refused() {
     assert_eq!(a.status()["node"]["id"], founder.id);
     assert_eq!(a.json(&["leave", "--force"])["ok"], true);
     assert_eq!(a.ended(DEADLINE).code, Some(0));
+    assert_eq!(a.json(&["leave", "--force"])["changed"], false);
 }

@@ -237,12 +237,20 @@ fn other_logins_keep_working_and_sshd_returns_to_what_it_was() {
     refuse_another_authority(&office);
     assert_eq!(office.nas.shell(SSHD), before);
 
-    office.nas.shell("hopmesh ssh enable && hopmesh ssh enable");
+    let change_twice = |command: &str| {
+        for is_changed in [true, false] {
+            let reply = office.nas.shell(&format!("hopmesh --json {command}"));
+            let field = format!(r#""changed":{is_changed}"#);
+            assert!(reply.contains(&field), "{reply}");
+        }
+    };
+    change_twice("ssh enable");
     office.set_policy(&[OPEN, "[[allow]]\nfrom = 'user:ana'\nto = 'ssh:*'\n"]);
     office.await_login("ana");
     open_nothing_without_the_node(&office);
 
-    office.nas.shell("hopmesh up && hopmesh ssh disable");
+    change_twice("up");
+    change_twice("ssh disable");
     assert_eq!(office.nas.shell(SSHD), before);
     office
         .nas

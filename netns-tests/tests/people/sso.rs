@@ -99,8 +99,9 @@ fn an_employee_joins_changes_her_team_and_leaves(kind: ProviderKind, options: &s
     let mut waiting = company.begin(&server, "ana", &["--code"]);
     let command = confirmation(&waiting);
     assert!(waiting.runs() && waiting.stdout().is_empty());
-    laptop.json(&words(&command));
-    server.adopt(waiting);
+    assert_eq!(laptop.json(&words(&command))["changed"], true);
+    assert_eq!(server.adopt(waiting).json["changed"], true);
+    assert_eq!(laptop.json(&words(&command))["changed"], false);
     server.await_ping(company.admin_address, DEADLINE);
 
     // The refresh token must survive a restart.
@@ -113,6 +114,8 @@ fn an_employee_joins_changes_her_team_and_leaves(kind: ProviderKind, options: &s
     assert_eq!(users["users"][0]["is_approved"], false);
     let approved = admin.json(&words("user approve ana"));
     assert_eq!(approved["user"]["is_approved"], true);
+    assert_eq!(approved["changed"], true);
+    assert_eq!(admin.json(&words("user approve ana"))["changed"], false);
 
     company.set_account("ana", &json!({ "is_enabled": false }));
     company.await_block_of(&laptop);
