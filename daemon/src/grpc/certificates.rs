@@ -106,7 +106,11 @@ impl api::certificates_server::Certificates for ControlThread {
         });
         let (terms, warnings) = decided.await?;
 
-        tracing::info!(terms.generation, terms.admin_days, "changed the CA");
+        tracing::info!(
+            terms.generation,
+            terms.admin_days,
+            "the terms of the CA are set"
+        );
         Ok(Response::new(api::ChangeAuthorityReply {
             admin_days: terms.admin_days.into(),
             warnings: texts(&warnings),

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hopmesh::engine::{Driver, Services, ZoneWatch};
+use overlay::NameStatus::Waiting;
 use overlay::state::StateFile;
 use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
 use platform::clock;
@@ -93,7 +94,9 @@ impl api::services_server::Services for ControlThread {
 
     async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
-            let zone = driver.node.naming().zone();
+            let naming = driver.node.naming();
+            let zone = naming.zone();
+            let is_waiting = |it: &PublishedService| naming.name_status(&it.name) == Waiting;
             let targets = driver.services.proxy().views();
             let publishers = zone.services.values().flat_map(|it| &it.instances);
             let publishers = publishers.map(|instance| instance.node).collect();
@@ -106,6 +109,7 @@ impl api::services_server::Services for ControlThread {
                     .node
                     .presence()
                     .offline_among(&publishers, clock::now()),
+                has_waiting_name: naming.published_services().any(is_waiting),
             };
             Ok(zone::services(&zone, &facts))
         });

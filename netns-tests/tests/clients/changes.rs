@@ -69,7 +69,6 @@ const CHANGES: &[&str] = &[
     "uninstall --root DIR/root",
     "cert --dir DIR/tls",
     "ca extend 400",
-    "recovery create",
 ];
 /// Commands for an identity provider, whose options are `PROVIDER`.
 const LOGIN_CHANGES: &[&str] = &[
@@ -84,20 +83,17 @@ const LOGIN_CHANGES: &[&str] = &[
 ];
 /// Commands in an open network.
 const ADMISSION_CHANGES: &[&str] = &["network limit 50", "network close", "network open"];
-/// Commands that give up the root key, take it back, and end the membership.
-const LAST_CHANGES: &[&str] = &[
-    "recovery erase",
-    "recovery use --root-key DIR/root.key",
-    "down",
-    "leave --force",
-];
-/// Commands whose every call creates something new.
+/// Commands that give up the root key and the membership.
+const LAST_CHANGES: &[&str] = &["recovery erase", "down", "leave --force"];
+/// Commands whose every call creates something new, such as a key or a credential.
 const CREATIONS: &[&str] = &[
     "invite",
     "guest add tablet",
     "guest renew tablet",
     "ca replace",
     "rotate-key",
+    "recovery create",
+    "recovery use --root-key DIR/root.key",
 ];
 /// Commands for something that has never existed.
 const MISTAKES: &[&str] = &[
@@ -141,7 +137,7 @@ struct Admin<'a> {
 }
 
 impl<'a> Admin<'a> {
-    /// Creates a network with `up` and these options.
+    /// Creates a network with `up` and these options, and copies its root key to a file.
     fn found(machine: &'a Machine, options: &str) -> Self {
         let mut admin = Self {
             machine,
@@ -151,6 +147,8 @@ impl<'a> Admin<'a> {
         let up = machine.adopt(admin.launch(format!("up --node-name a {options}").trim()));
         let [first, second, ..] = up.v4.octets();
         admin.values.push(("NET", format!("{first}.{second}")));
+        let key = &admin.json("recovery create")["keys"][0]["line"];
+        fs::write(machine.folder().join("root.key"), key.as_str().unwrap()).unwrap();
         admin
     }
 
@@ -195,7 +193,7 @@ impl<'a> Admin<'a> {
                 faults.push(format!("{line}: {first}"));
             }
             let repeated = self.json(line);
-            if repeated["changed"] != CREATIONS.contains(line) {
+            if (repeated["changed"] == false) == CREATIONS.contains(line) {
                 faults.push(format!("{line}, repeated: {repeated}"));
             }
         }
@@ -265,9 +263,6 @@ fn the_same_holds_in_an_open_network_and_for_leaving() {
     let a = lab.machine("a");
     let admin = Admin::found(&a, "--open");
     admin.check(ADMISSION_CHANGES);
-
-    let key = admin.json("recovery create")["keys"][0]["line"].clone();
-    fs::write(a.folder().join("root.key"), key.as_str().unwrap()).unwrap();
     admin.check(LAST_CHANGES);
 }
 
@@ -288,7 +283,7 @@ fn no_command_is_missing_from_these_lists() {
             LAST_CHANGES,
             CREATIONS,
         ];
-        let mut tried = lists.into_iter().flatten();
+        let mut tried = lists.into_iter().flatten().chain(MISTAKES);
         let mut others = READERS.split(", ").chain(TRIED_ELSEWHERE.split(", "));
         tried.any(|line| begins(line, command))
             || others.any(|name| begins(command, name) || begins(name, command))

@@ -85,7 +85,7 @@ async function showHealth() {
 }
 
 async function showOfflineService() {
-  hopmesh("office", "publish scanner --port 6566 --protocol udp");
+  hopmesh("office", "publish scanner --port 6566 --health none");
   await tab.row("scanner").getByText("Not checked").waitFor();
   await whileCutOff("office", () => tab.row("scanner").getByText("Machine offline").waitFor());
   await tab.row("scanner").getByText("Not checked").waitFor();

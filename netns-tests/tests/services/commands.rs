@@ -338,3 +338,20 @@ fn services_in_the_configuration_are_published_until_removed() {
         (&1.into(), &true.into())
     );
 }
+
+#[test]
+fn a_machine_that_publishes_never_says_that_there_are_no_services() {
+    let lab = Lab::new();
+    let (a, _, b, _) = lab.pair();
+    // After a restart, it waits for other machines before it claims a name.
+    a.stop();
+    b.stop();
+    b.up();
+    b.json(&["publish", "web", "--port", "80"]);
+    wait_until("the service is listed", DEADLINE, || {
+        let listed = b.json(&["services"]);
+        let is_listed = listed["services"][0]["name"] == "web";
+        assert!(is_listed || listed["shards"] == 0, "{listed}");
+        is_listed.then_some(())
+    });
+}

@@ -21,6 +21,8 @@ pub(super) struct LocalFacts {
     pub(super) problems: Vec<Problem>,
     /// The publishers that are known to be offline.
     pub(super) offline: BTreeSet<NodeId>,
+    /// Whether a service of this node is missing from the zone, because its name may be taken.
+    pub(super) has_waiting_name: bool,
 }
 
 /// Lists all services by name.
@@ -39,9 +41,10 @@ pub(super) fn services(zone: &Zone, facts: &LocalFacts) -> api::ListServicesRepl
             .collect(),
         ownership_basis: ownership_basis(service.basis).into(),
     };
+    let is_premature = facts.has_waiting_name && zone.services.is_empty();
     api::ListServicesReply {
         services: zone.services.iter().map(service).collect(),
-        shards: if zone.known == Shard::NOTHING {
+        shards: if zone.known == Shard::NOTHING || is_premature {
             0
         } else {
             1 << zone.known.depth()

@@ -235,6 +235,9 @@ impl Membership {
         terms: AuthorityTerms,
         context: &Context<'_>,
     ) -> Result<(), CommandError> {
+        if self.members.ledger.verdict().authority == Some(terms) {
+            return Ok(());
+        }
         self.decide_all_as_root(vec![Decision::Authority(terms)], context)
     }
 
