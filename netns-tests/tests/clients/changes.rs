@@ -147,8 +147,9 @@ impl<'a> Admin<'a> {
         let up = machine.adopt(admin.launch(format!("up --node-name a {options}").trim()));
         let [first, second, ..] = up.v4.octets();
         admin.values.push(("NET", format!("{first}.{second}")));
-        let key = &admin.json("recovery create")["keys"][0]["line"];
-        fs::write(machine.folder().join("root.key"), key.as_str().unwrap()).unwrap();
+        let copy = admin.json("recovery create");
+        let key = copy["keys"][0]["line"].as_str().expect("it prints the key");
+        fs::write(machine.folder().join("root.key"), key).expect("the folder must be writable");
         admin
     }
 
