@@ -5,7 +5,7 @@ use super::Event;
 use super::{discovery, events, guest_leases, reservations};
 use crate::worker::ToWorker;
 use overlay::state::StateFile;
-use overlay::{HostedGuests, Output, SocketId};
+use overlay::{HostedGuests, Node, Output, SocketId};
 use platform::clock;
 use platform::udp::Udp;
 use std::net::SocketAddr;
@@ -15,8 +15,12 @@ impl Driver {
     /// Carries out the Node's outputs until it waits. State is written before the next output is
     /// taken, so later outputs may rely on it.
     pub(crate) fn drain_outputs(&mut self) {
+        self.drain_outputs_while(|_| true);
+    }
+
+    pub(super) fn drain_outputs_while(&mut self, goes_on: impl Fn(&Node) -> bool) {
         let mut has_packets = false;
-        loop {
+        while goes_on(&self.node) {
             match self.next_output() {
                 Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. }
                     if !self.reach.allows(remote) => {}
@@ -101,7 +105,10 @@ impl Driver {
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
                 Output::Event(event) => self.handle_node_event(event),
                 Output::Wait(..) if self.run_dht() => {}
-                Output::Wait(deadline, _) => break self.lifecycle.set_deadline(deadline),
+                Output::Wait(deadline, _) => {
+                    self.lifecycle.set_deadline(deadline);
+                    break;
+                }
             }
         }
 

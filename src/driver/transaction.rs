@@ -6,6 +6,7 @@
 //! * A local removal applies even on a full disk, because its owner may be locking someone out. It
 //!   is then [`Effect::Unsaved`].
 
+use overlay::Node;
 use overlay::state::StateFile;
 use platform::clock;
 
@@ -49,8 +50,17 @@ impl Driver {
         self.node.begin_transaction();
         let done = command(self).inspect_err(|_| self.node.roll_back(clock::now()))?;
         let has_entries = self.node.commit(clock::now());
-        self.drain_outputs();
 
+        // A timer may be due by now. What it decides or writes is no part of the command.
+        self.drain_outputs_while(Node::has_queued_output);
+        let effect = self.effect_of_writes(has_entries);
+        self.drain_outputs();
+        self.note_effect(effect?);
+        Ok(done)
+    }
+
+    /// The effect of a command whose writes have just been tried.
+    fn effect_of_writes(&mut self, has_entries: bool) -> Result<Effect, CallError> {
         if self.node.take_unsaved() {
             let failure = self.files.failure_of(StateFile::Ledger);
             let failure = failure.unwrap_or("the disk has rejected the ledger");
@@ -67,17 +77,14 @@ impl Driver {
             StateFile::Invites,
         ];
         let written = Vec::from_iter(written.into_iter().filter(|it| self.files.has_tried(*it)));
-        self.note_effect(
-            if written
-                .iter()
-                .any(|it| self.files.failure_of(*it).is_some())
-            {
-                Effect::Unsaved
-            } else {
-                (has_entries || !written.is_empty()).into()
-            },
-        );
-        Ok(done)
+        let is_unsaved = written
+            .iter()
+            .any(|it| self.files.failure_of(*it).is_some());
+        Ok(if is_unsaved {
+            Effect::Unsaved
+        } else {
+            (has_entries || !written.is_empty()).into()
+        })
     }
 
     /// Checks that a command can save a larger version of a state file.

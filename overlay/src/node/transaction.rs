@@ -21,6 +21,12 @@ impl Node {
         has_entries
     }
 
+    /// Whether [`Node::poll_output`] has an action that needs no timer, such as a command's write.
+    #[must_use]
+    pub fn has_queued_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// Takes the entries of the transaction back.
     pub fn roll_back(&mut self, now: Instant) {
         if self.ledger().has_unsaved() {
