@@ -124,7 +124,8 @@ fn dnsmasq_sends_mesh_names_only_to_our_server() {
             "mesh names must not reach other servers"
         );
         ours.asked();
-        assert_eq!(look_up("mail.example.org").as_deref(), Some(THEIR_ANSWER));
+        // A new dnsmasq reads our file before NetworkManager names the other servers.
+        await_answer("mail.example.org", THEIR_ANSWER);
         assert_eq!(
             ours.asked(),
             [""; 0],

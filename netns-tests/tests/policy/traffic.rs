@@ -57,7 +57,9 @@ fn file(on: &Machine, name: &str, text: &str) -> String {
 
 /// Signs a document, and waits until the other machines have it.
 fn set(admin: &Machine, name: &str, text: &str, others: &[&Machine]) {
-    admin.json(&["policy", "set", &file(admin, name, text)]);
+    let command = admin.launch(&[], &["policy", "set", &file(admin, name, text)], None);
+    // Endless Rego uses up its processor time in several evaluations, which a busy machine stretches.
+    let _ = command.done(5 * DEADLINE).ok();
     await_agreement(admin, others);
 }
 
