@@ -518,12 +518,9 @@ fn rego_adds_rules_and_denies_when_it_fails() {
             "processor time or 128 MiB",
         ),
     ] {
-        set(
-            &a,
-            "teams.rego",
-            &format!("package hopmesh\nallow if {{ input.to.name == \"b\"; {body} }}\n"),
-            &[&b],
-        );
+        let pair = r#"input.from.name == "a"; input.to.name == "b""#;
+        let text = format!("package hopmesh\nallow if {{ {pair}; {body} }}\n");
+        set(&a, "teams.rego", &text, &[&b]);
         let answer = can(&a, "a", "b:22");
         assert!(
             answer["is_allowed"] == false && answer["details"].to_string().contains(words),
