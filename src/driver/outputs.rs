@@ -18,6 +18,7 @@ impl Driver {
         self.drain_outputs_while(|_| true);
     }
 
+    /// Like [`Driver::drain_outputs`], but stops as soon as `goes_on` returns false.
     pub(super) fn drain_outputs_while(&mut self, goes_on: impl Fn(&Node) -> bool) {
         let mut has_packets = false;
         while goes_on(&self.node) {

@@ -51,7 +51,7 @@ impl Driver {
         let done = command(self).inspect_err(|_| self.node.roll_back(clock::now()))?;
         let has_entries = self.node.commit(clock::now());
 
-        // A timer may be due by now. What it decides or writes is no part of the command.
+        // Timers run only afterwards: their ledger entries and writes must not count as the command's.
         self.drain_outputs_while(Node::has_queued_output);
         let effect = self.effect_of_writes(has_entries);
         self.drain_outputs();
