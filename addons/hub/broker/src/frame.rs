@@ -9,9 +9,6 @@
 //! side's `Hello`, it resends its unacknowledged items, lists its wills and offers its retained
 //! messages. A link is silent unless there are messages, changes of subscriptions, unfinished jobs
 //! or wills.
-//!
-//! An *old* hub, such as that of commit 3b3775b, has no second field in its `Hello`. It gets no
-//! variant that is marked as new, and no message above 1 MiB.
 
 use hub_engine::NodeId;
 use minicbor::{Decode, Encode};
@@ -26,9 +23,8 @@ pub(crate) enum Frame<'a> {
     /// numbers, and changes when the sender has lost its queue. The filters up to the next
     /// `Barrier` replace all earlier ones. `Hello` is sent again when the policy changes.
     #[n(0)]
-    Hello(#[n(0)] u64, #[n(1)] Option<u64>),
-    /// The sender's subscribers of a filter. To or from an old hub, a new filter also requests its
-    /// retained messages.
+    Hello(#[n(0)] u64, #[n(1)] u64),
+    /// The sender's subscribers of a filter.
     #[n(1)]
     Interest(#[b(0)] &'a str, #[n(1)] Interest),
     /// Requests an [`Item::Confirm`] with this number. Numbers increase.
@@ -46,10 +42,10 @@ pub(crate) enum Frame<'a> {
     /// flight.
     #[n(5)]
     Probe,
-    /// New. Requests an [`Item::Copy`] of a topic that was offered.
+    /// Requests an [`Item::Copy`] of a topic that was offered.
     #[n(6)]
     Want(#[b(0)] &'a str),
-    /// New. Shows that the sender is alive, and carries its clock.
+    /// Shows that the sender is alive, and carries its clock.
     #[n(7)]
     Heartbeat,
 }
@@ -62,8 +58,8 @@ pub(crate) struct Interest {
     /// For a shared subscription, the number of sessions with a connection.
     #[n(1)]
     pub connected: u16,
-    /// The longest expiry interval of the sessions that subscribe with QoS 1 or 2. An old hub sends
-    /// none.
+    /// The longest expiry interval of the sessions that subscribe with QoS 1 or 2. Stored ones
+    /// may lack it.
     #[cbor(n(2), default)]
     pub expiry_s: u32,
 }
@@ -74,10 +70,6 @@ pub(crate) enum Item {
     /// A new message for all subscriptions that are not shared, with its clock if it is retained.
     #[n(0)]
     Publish(#[n(0)] Message, #[n(1)] Option<Time>),
-    /// To or from an old hub: a requested retained message or tombstone that was published at the
-    /// sender, with its clock.
-    #[n(1)]
-    Retained(#[n(0)] Message, #[n(1)] Time),
     /// The sender knows all filters before this barrier, and has offered or sent its retained
     /// messages.
     #[n(2)]
@@ -89,19 +81,19 @@ pub(crate) enum Item {
     /// The outcome of the job with this sequence number, if its QoS is 1 or 2.
     #[n(4)]
     Outcome(#[n(0)] u64, #[n(1)] Outcome),
-    /// New. The sender has this version of a topic's retained message.
+    /// The sender has this version of a topic's retained message.
     #[n(5)]
     Offer(#[n(0)] String, #[n(1)] Rank),
-    /// New. A retained message or tombstone from any hub.
+    /// A retained message or tombstone from any hub.
     #[n(6)]
     Copy(#[n(0)] Message, #[n(1)] Provenance),
-    /// New. The will of one of the sender's clients.
+    /// The will of one of the sender's clients.
     #[n(7)]
     Will(#[n(0)] Will),
-    /// New. The will with this number is cancelled or has been published.
+    /// The will with this number is cancelled or has been published.
     #[n(8)]
     WillEnded(#[n(0)] u64),
-    /// New. The numbers of all of the sender's wills. Any others have ended.
+    /// The numbers of all of the sender's wills. Any others have ended.
     #[n(9)]
     Wills(#[n(0)] Vec<u64>),
 }
@@ -142,10 +134,9 @@ impl Item {
     /// The message that the item delivers to subscribers.
     pub(crate) fn message(&self) -> Option<&Message> {
         match self {
-            Self::Publish(message, _)
-            | Self::Retained(message, _)
-            | Self::Job(message, ..)
-            | Self::Copy(message, _) => Some(message),
+            Self::Publish(message, _) | Self::Job(message, ..) | Self::Copy(message, _) => {
+                Some(message)
+            }
             Self::Confirm(_)
             | Self::Outcome(..)
             | Self::Offer(..)
@@ -165,10 +156,8 @@ impl Item {
     /// See [`Message::rebase`].
     pub(crate) fn rebase(mut self, then: Time, now: Time) -> Self {
         if then != now
-            && let Self::Publish(message, _)
-            | Self::Retained(message, _)
-            | Self::Job(message, ..)
-            | Self::Copy(message, _) = &mut self
+            && let Self::Publish(message, _) | Self::Job(message, ..) | Self::Copy(message, _) =
+                &mut self
         {
             *message = message.clone().rebase(then, now);
         }

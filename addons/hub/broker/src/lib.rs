@@ -229,7 +229,7 @@ impl Broker {
             self.rebalance();
         }
         if std::mem::take(&mut self.context.clock.has_jumped) {
-            let current = self.peers.values().filter(|peer| peer.is_current());
+            let current = self.peers.values().filter(|peer| peer.is_greeted());
             current.for_each(|peer| peer.send(&Frame::Heartbeat, &mut self.context));
         }
         while let Some(receiver) = self.context.ready.pop_first() {

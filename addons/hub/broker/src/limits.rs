@@ -57,9 +57,6 @@ pub(crate) const JOB_GRACE: Time = 5 * SECOND;
 /// Interval of probes to a hub that has unfinished jobs. TCP only detects a dead machine when it
 /// has data to send.
 pub(crate) const JOB_PROBE_INTERVAL: Time = 5 * SECOND;
-/// Largest difference from the clock of an older hub that is trusted. It exceeds the delay of any
-/// working link.
-pub(crate) const CLOCK_SKEW_MAX: Time = 60 * SECOND;
 
 /// Default size of a client's packet. Zigbee2MQTT's list of devices has about 10 KB for each of
 /// them.

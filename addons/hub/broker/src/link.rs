@@ -12,7 +12,7 @@ use crate::limits::{
     SUBSCRIPTIONS_MAX, Time,
 };
 use crate::loss::Loss;
-use crate::peer::{Absence, Generation, Link, Peer, PeerId, Record};
+use crate::peer::{Absence, Link, Peer, PeerId, Record};
 use crate::retained::Entry;
 use crate::shared::{Job, Ticket};
 use crate::store::Key;
@@ -66,7 +66,7 @@ impl Broker {
 
         let peer = &self.peers[&id];
         peer.send(
-            &Frame::Hello(peer.record.own_epoch, Some(peer.sequence)),
+            &Frame::Hello(peer.record.own_epoch, peer.sequence),
             &mut self.context,
         );
         for (filter, _) in self
@@ -205,17 +205,13 @@ impl Broker {
         Ok(())
     }
 
-    fn handle_hello(&mut self, id: PeerId, epoch: u64, sequence: Option<u64>) {
+    fn handle_hello(&mut self, id: PeerId, epoch: u64, sequence: u64) {
         let (peer, context) = self.peer(id);
         let Some(link) = &mut peer.link else { return };
         link.is_listing = true;
-        link.generation = Some(if sequence.is_some() {
-            Generation::Current
-        } else {
-            Generation::Old
-        });
+        link.is_greeted = true;
         peer.hellos += 1;
-        let is_from_backup = sequence.is_some_and(|sequence| sequence < peer.record.received);
+        let is_from_backup = sequence < peer.record.received;
         if peer.record.epoch != epoch || is_from_backup {
             peer.record.epoch = epoch;
             peer.record.received = 0;
@@ -249,7 +245,7 @@ impl Broker {
             return self.context.warn(text, format!("filter {filter:?}"));
         }
         peer.filter_bytes = bytes;
-        let is_repeated = peer.filters.insert(filter.into(), peer.hellos) == Some(peer.hellos);
+        peer.filters.insert(filter.into(), peer.hellos);
         let earlier = self
             .index
             .update(filter, |subscribers| subscribers.peers.insert(id, interest));
@@ -259,18 +255,12 @@ impl Broker {
         {
             self.context.store(Key::Interest(id, filter), interest);
         }
-        if !is_repeated {
-            peer.request_scan(filter);
-        }
     }
 
     pub(crate) fn remove_interest(&mut self, id: PeerId, filter: &str) {
         let (peer, context) = self.peer(id);
         if peer.filters.remove(filter).is_some() {
             peer.filter_bytes -= filter.len();
-            peer.link
-                .iter_mut()
-                .for_each(|link| link.replication.cancel_scan(filter));
             context.delete_later(Key::Interest(id, filter));
             self.index
                 .update(filter, |subscribers| subscribers.peers.remove(&id));
@@ -316,8 +306,7 @@ impl Broker {
             return self.settle(ticket, Outcome::Refused);
         }
         match item.rebase(sent, self.context.now) {
-            Item::Publish(message, version) => self.handle_publication(id, message, version, sent),
-            Item::Retained(message, version) => self.merge_scanned(id, message, version, sent),
+            Item::Publish(message, version) => self.handle_publication(id, message, version),
             Item::Offer(topic, rank) => self.handle_offer(id, &topic, rank),
             Item::Copy(message, provenance) => self.merge_copy(id, message, provenance),
             Item::Confirm(barrier) => self.handle_confirm(id, barrier),

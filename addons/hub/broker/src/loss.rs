@@ -31,7 +31,6 @@ pub(crate) enum Loss {
     DiskLimit,
     Expired,
     TooLarge,
-    TooLargeForOldHub,
     SessionEnded,
     NoMember,
     Unreachable,
@@ -50,7 +49,7 @@ impl Loss {
             Self::Slow => "dropped_queue_full",
             Self::DiskLimit => "dropped_disk_limit",
             Self::Expired => "dropped_expired",
-            Self::TooLarge | Self::TooLargeForOldHub => "dropped_too_large",
+            Self::TooLarge => "dropped_too_large",
             Self::SessionEnded => "dropped_session_ended",
             Self::NoMember => "dropped_no_member",
             Self::Unreachable | Self::HubRemoved | Self::Unconfirmed => "dropped_hub_unreachable",
@@ -77,7 +76,6 @@ impl Loss {
             }
             Self::Expired => "the message has expired",
             Self::TooLarge => "the message is above the client's own size limit",
-            Self::TooLargeForOldHub => "that version takes only 1 MiB; update hopmesh-hub there",
             Self::SessionEnded => "its session has ended",
             Self::NoMember => "no member can take it; give a member a persistent session",
             Self::Unreachable => {

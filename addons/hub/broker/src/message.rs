@@ -41,7 +41,7 @@ pub(crate) struct Content {
     /// For a will, its number at the client's hub.
     #[n(6)]
     pub will: Option<u64>,
-    /// For a will, its client. Hubs of version 0.2 neither send nor read it.
+    /// For a will, its client.
     #[n(7)]
     pub testator: Option<Testator>,
 }

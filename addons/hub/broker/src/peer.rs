@@ -51,7 +51,7 @@ pub(crate) struct Peer {
     pub next_sweep: Time,
 }
 
-/// The stored part of a peer. The fields with a default are missing in the state of old hubs.
+/// The stored part of a peer. The fields with a default may be missing in stored state.
 #[derive(Default, Encode, Decode)]
 pub(crate) struct Record {
     #[n(0)]
@@ -91,8 +91,8 @@ pub(crate) enum Absence {
 #[derive(Default)]
 pub(crate) struct Link {
     pub connection: ConnectionId,
-    /// `None` until the peer's `Hello`. The queue waits for that.
-    pub generation: Option<Generation>,
+    /// Whether the peer's `Hello` has arrived. The queue waits for that.
+    pub is_greeted: bool,
     /// Our highest barrier that the peer has confirmed.
     pub confirmed: u64,
     /// The barrier after our last `Hello` or request for a copy. Earlier confirmations do not
@@ -116,13 +116,6 @@ pub(crate) struct Link {
     pub next_heartbeat: Time,
     /// Whether we have published wills of the peer since its last message.
     pub was_silent: bool,
-}
-
-/// The messages that a hub understands; see [`crate::frame`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Generation {
-    Old,
-    Current,
 }
 
 impl Link {
@@ -184,10 +177,8 @@ impl Peer {
     }
 
     /// Whether the peer is linked and understands all messages.
-    pub(crate) fn is_current(&self) -> bool {
-        self.link
-            .as_ref()
-            .is_some_and(|link| link.generation == Some(Generation::Current))
+    pub(crate) fn is_greeted(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_greeted)
     }
 
     pub(crate) fn may_receive(&self, message: &Message) -> bool {

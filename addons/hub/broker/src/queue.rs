@@ -5,14 +5,13 @@
 use std::collections::VecDeque;
 use std::mem::take;
 
-use hub_engine::MESSAGE_MAX;
 use minicbor::{Decode, Encode};
 
 use crate::context::{Context, Receiver};
 use crate::frame::{Frame, Item};
 use crate::limits::{
-    IN_FLIGHT_MAX, JOB_PROBE_INTERVAL, LINK_DRAIN_TIMEOUT, LINK_GRACE, MESSAGE_OVERHEAD, SECOND,
-    SEQUENCE_BLOCK, Time, WILLS_MAX,
+    IN_FLIGHT_MAX, JOB_PROBE_INTERVAL, LINK_DRAIN_TIMEOUT, LINK_GRACE, SECOND, SEQUENCE_BLOCK,
+    Time, WILLS_MAX,
 };
 use crate::loss::Loss;
 use crate::message::Message;
@@ -174,7 +173,7 @@ impl Peer {
         while self
             .link
             .as_ref()
-            .is_some_and(|link| link.generation.is_some() && context.has_room(link.connection))
+            .is_some_and(|link| link.is_greeted && context.has_room(link.connection))
         {
             self.replicate(retained, context);
             let Some(queued) = self.queue.unsent.pop_front() else {
@@ -191,10 +190,7 @@ impl Peer {
                 None => {
                     let rebased = queued.item.clone().rebase(context.now, context.mesh_time());
                     self.send(&Frame::Item(queued.sequence, rebased), context);
-                    // An old hub does not acknowledge a will with QoS 0.
-                    let is_ignored =
-                        !self.is_current() && message.is_some_and(|message| message.qos == 0);
-                    if queued.item.is_reliable() && !is_ignored {
+                    if queued.item.is_reliable() {
                         self.queue.unacknowledged.push_back(queued);
                         continue;
                     }
@@ -206,13 +202,7 @@ impl Peer {
     }
 
     fn obstacle(&self, message: &Message) -> Option<Loss> {
-        if !self.may_receive(message) {
-            Some(Loss::SubscribeDenied)
-        } else if !self.is_current() && message.size() > MESSAGE_MAX + MESSAGE_OVERHEAD {
-            Some(Loss::TooLargeForOldHub)
-        } else {
-            None
-        }
+        (!self.may_receive(message)).then_some(Loss::SubscribeDenied)
     }
 
     fn is_recalled(&self, queued: &Queued) -> bool {

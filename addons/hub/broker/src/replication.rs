@@ -6,20 +6,17 @@
 //!    only if they lack it, like the lazy push of Plumtree (Leitão, Pereira and Rodrigues, 2007).
 //! 3. A new link starts with offers for all topics, which repairs whatever a partition or a crash
 //!    has lost.
-//!
-//! An old hub takes no offers. For each of its filters, it gets the matching messages that were
-//! published here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use hub_engine::Action;
 
 use crate::context::{Context, Receiver};
 use crate::frame::{Frame, Item, Provenance, Rank};
-use crate::limits::{BATCH, CLOCK_SKEW_MAX, LINK_TOPICS_MAX, NODE_ID_MAX, OFFER_DELAY, Time};
+use crate::limits::{BATCH, LINK_TOPICS_MAX, NODE_ID_MAX, OFFER_DELAY, Time};
 use crate::message::{Message, Source};
-use crate::peer::{Generation, Link, Peer, PeerId};
+use crate::peer::{Link, Peer, PeerId};
 use crate::retained::{Entry, Retained};
 use crate::{Broker, filter};
 
@@ -32,10 +29,6 @@ pub(crate) struct Replication {
     offers: BTreeSet<String>,
     /// The topics to offer from a deadline on.
     delayed: Option<(Time, BTreeSet<String>)>,
-    /// For an old hub, the filters to search, each with the last topic sent.
-    scans: BTreeMap<String, String>,
-    /// Whether an old hub may have missed a message, so that all of its filters need a scan.
-    needs_scan: bool,
     /// The sequence number of the last item of the latest batch.
     batch_end: u64,
     /// The topics on which the current message of the peer has delivered an outdated value last.
@@ -53,17 +46,13 @@ impl Replication {
         due.map(|(_, topics)| self.offers.extend(topics)).is_some()
     }
 
-    pub(crate) fn cancel_scan(&mut self, filter: &str) {
-        self.scans.remove(filter);
-    }
-
     /// Whether the peer does not read while topics come and go.
     pub(crate) fn is_overrun(&self) -> bool {
         self.copies.len().max(self.offers.len()) > LINK_TOPICS_MAX
     }
 
     fn is_idle(&self) -> bool {
-        self.copies.is_empty() && self.offers.is_empty() && self.scans.is_empty()
+        self.copies.is_empty() && self.offers.is_empty()
     }
 }
 
@@ -71,40 +60,28 @@ impl Peer {
     /// Sends the value that a topic has when the link has room. Without a link, the next one will
     /// offer it.
     pub(crate) fn send_copy(&mut self, topic: &str, context: &mut Context) {
-        let Some(link) = &mut self.link else { return };
-        match link.generation {
-            Some(Generation::Current) => drop(link.replication.copies.insert(topic.into())),
-            Some(Generation::Old) => {
-                let mut filters = self.filters.keys();
-                link.replication.needs_scan |= filters.any(|filter| filter::matches(filter, topic));
-            }
-            None => return,
-        }
+        let Some(link) = self.greeted_link() else {
+            return;
+        };
+        link.replication.copies.insert(topic.into());
         context.ready.insert(Receiver::Peer(self.id));
     }
 
+    fn greeted_link(&mut self) -> Option<&mut Link> {
+        self.link.as_mut().filter(|link| link.is_greeted)
+    }
+
     pub(crate) fn offer_all(&mut self, retained: &Retained, context: &mut Context) {
-        let Some(link) = &mut self.link else { return };
-        match link.generation {
-            Some(Generation::Current) => {
-                link.replication
-                    .offers
-                    .extend(retained.iter().map(|entry| entry.message.topic.clone()));
-            }
-            // The filters that follow a `Hello` start their own scans.
-            Some(Generation::Old) => link.replication.needs_scan |= !link.is_listing,
-            None => return,
-        }
+        let Some(link) = self.greeted_link() else {
+            return;
+        };
+        let topics = retained.iter().map(|entry| entry.message.topic.clone());
+        link.replication.offers.extend(topics);
         context.ready.insert(Receiver::Peer(self.id));
     }
 
     pub(crate) fn offer_later(&mut self, topic: &str, context: &mut Context) {
-        if let Some(Link {
-            generation: Some(Generation::Current),
-            replication,
-            ..
-        }) = &mut self.link
-        {
+        if let Some(Link { replication, .. }) = self.greeted_link() {
             let first = || (context.wake_after(OFFER_DELAY), BTreeSet::new());
             replication
                 .delayed
@@ -114,41 +91,18 @@ impl Peer {
         }
     }
 
-    /// Starts the search for the retained messages of a filter, if the peer is an old hub.
-    pub(crate) fn request_scan(&mut self, filter: &str) {
-        if let Some(Link {
-            generation: Some(Generation::Old),
-            replication,
-            ..
-        }) = &mut self.link
-            && !filter::is_shared(filter)
-            && filter::overlaps(&self.record.grants, Action::Subscribe, filter)
-        {
-            replication.scans.insert(filter.into(), String::new());
-        }
-    }
-
     /// Queues a batch of items once the previous batch has been sent, and confirms the peer's
     /// barrier after the last one. Using the queue keeps retained messages from overtaking older
     /// values.
     pub(crate) fn replicate(&mut self, retained: &Retained, context: &mut Context) {
         let next = self.queue.next().unwrap_or(u64::MAX);
-        let Some(link) = self
-            .link
-            .as_mut()
-            .filter(|link| link.replication.batch_end < next)
-        else {
+        let link = self.link.as_ref();
+        if link.is_none_or(|link| link.replication.batch_end >= next) {
             return;
-        };
-        if link.replication.scans.is_empty() && take(&mut link.replication.needs_scan) {
-            self.filters
-                .clone()
-                .keys()
-                .for_each(|filter| self.request_scan(filter));
         }
         let mut size = 0;
         while size < BATCH
-            && let Some(item) = self.next_retained(retained, context)
+            && let Some(item) = self.next_retained(retained)
         {
             size += item.size();
             self.enqueue_in_batch(item, context);
@@ -172,7 +126,7 @@ impl Peer {
             .for_each(|link| link.replication.batch_end = self.sequence);
     }
 
-    fn next_retained(&mut self, retained: &Retained, context: &mut Context) -> Option<Item> {
+    fn next_retained(&mut self, retained: &Retained) -> Option<Item> {
         let replication = &mut self.link.as_mut()?.replication;
         let is_allowed = |entry: &&Entry| {
             self.record
@@ -188,23 +142,6 @@ impl Peer {
             if let Some(entry) = retained.get(&topic).filter(is_allowed) {
                 return Some(Item::Offer(topic, entry.rank()));
             }
-        }
-        while let Some((filter, last_topic)) = replication.scans.pop_first() {
-            if !retained.may_scan(context) {
-                replication.scans.insert(filter, last_topic);
-                context.deferred.insert(Receiver::Peer(self.id));
-                return None;
-            }
-            let mut matching = retained.matching(&filter, &last_topic);
-            let Some(entry) = matching.find(|entry| retained.is_own(entry) && is_allowed(entry))
-            else {
-                continue;
-            };
-            drop(matching);
-            replication
-                .scans
-                .insert(filter, entry.message.topic.clone());
-            return Some(Item::Retained(entry.message.clone(), entry.clock));
         }
         None
     }
@@ -243,19 +180,17 @@ impl Broker {
         id: PeerId,
         message: Message,
         version: Option<Time>,
-        sent: Time,
     ) {
         let is_withheld = self.note_publication(id, &message);
         if !is_withheld {
             self.route(&message, Source::Hub);
         }
         let Some(version) = version else { return };
-        let entry = self.entry_of(
-            id,
-            message.clone(),
+        let clock = self.context.clock.observe(version, self.context.now);
+        let entry = Entry {
             version,
-            self.context.mesh_time().saturating_sub(sent),
-        );
+            ..Entry::new(message.clone(), &self.peers[&id].record.node, clock)
+        };
         let is_outdated = self
             .retained
             .get(&message.topic)
@@ -281,55 +216,6 @@ impl Broker {
             if let Some(newest) = self.retained.get(&topic) {
                 self.route(&newest.message.clone(), Source::Correction);
             }
-        }
-    }
-
-    /// Retains a message that an old hub has sent for one of our filters.
-    pub(crate) fn merge_scanned(
-        &mut self,
-        id: PeerId,
-        message: Message,
-        version: Time,
-        sent: Time,
-    ) {
-        // The mesh clock may have jumped since this message was published. That must not make it
-        // newer.
-        let entry = self.entry_of(
-            id,
-            message,
-            version,
-            self.context
-                .clock
-                .wall(self.context.now)
-                .saturating_sub(sent),
-        );
-        self.merge(
-            Entry {
-                is_fetched: true,
-                ..entry
-            },
-            id,
-        );
-    }
-
-    /// The entry for a message that was published at a peer, whose clock is behind ours by `lag`.
-    fn entry_of(&mut self, id: PeerId, message: Message, version: Time, lag: Time) -> Entry {
-        let (peer, context) = self.peer(id);
-        // An old hub does not follow the mesh clock. If its own clock is far behind, only the
-        // message's age counts.
-        let is_behind = !peer.is_current() && lag > CLOCK_SKEW_MAX;
-        let clock = if is_behind {
-            version.saturating_add(lag)
-        } else {
-            version
-        };
-        Entry {
-            version,
-            ..Entry::new(
-                message,
-                &peer.record.node,
-                context.clock.observe(clock, context.now),
-            )
         }
     }
 

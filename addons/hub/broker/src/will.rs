@@ -174,7 +174,7 @@ impl Broker {
 
     /// Replaces all of our wills at a peer.
     pub(crate) fn send_wills(&mut self, id: PeerId) {
-        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_current()) else {
+        let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.is_greeted()) else {
             return;
         };
         let wills = self
@@ -201,7 +201,7 @@ impl Broker {
 
 impl Peer {
     fn send_will(&mut self, will: &Will, context: &mut Context) {
-        if self.is_current()
+        if self.is_greeted()
             && self.may_receive(&will.message)
             && let Some((link, number)) = self.link.as_mut().zip(will.message.will)
         {
@@ -294,7 +294,7 @@ impl Broker {
             let (peer, context) = self.peer(id);
             context.store(Key::Will(id, number), (&will, true));
             peer.wills.published.insert(number, will.clone());
-            if peer.is_current()
+            if peer.is_greeted()
                 && peer
                     .link
                     .as_mut()

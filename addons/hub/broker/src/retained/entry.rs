@@ -18,10 +18,10 @@ pub(crate) struct Entry {
     /// The mesh clock at the publication.
     #[n(2)]
     pub clock: Time,
-    /// The clock as the origin sent it, which identifies a repeated message of an old hub.
+    /// The clock as the origin sent it, which identifies a repeated message.
     #[n(3)]
     pub version: Time,
-    /// Set only in the state of an old hub, for a copy that it no longer trusted.
+    /// Set only in the state of version 0.1, for a copy that the hub no longer trusted.
     #[n(4)]
     pub is_stale: bool,
     /// The publisher, if it is a client of this hub.
