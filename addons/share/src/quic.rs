@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_ends_have_the_post_quantum_key_exchange_and_that_of_older_versions() {
+    async fn both_ends_have_the_post_quantum_key_exchange_and_x25519() {
         let share = crate::tests::share();
         let key = share.key().verifying_key().to_bytes();
         for name in [

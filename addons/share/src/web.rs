@@ -71,8 +71,7 @@ pub(crate) struct Offer {
     is_wildcard: bool,
     port: u16,
     addresses: Vec<IpAddr>,
-    /// Whether the gateway can prove its certificate. Older versions cannot.
-    #[serde(default)]
+    /// Always true. Owners with version 0.3 require it.
     has_proof: bool,
 }
 

@@ -20,9 +20,6 @@ use crate::limits::{OPERATIONS_MAX, PROGRESS_INTERVAL};
 use crate::pull;
 use crate::volumes::transfer::{self, Delivery};
 
-/// The first [`work_placement::Offer::version`] of an agent that has operations.
-pub(crate) const FIRST_VERSION: u32 = 2;
-
 /// Volumes are named by their labels, and backups by their subjects.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -57,24 +54,19 @@ pub(crate) enum Operation {
 impl Agent {
     /// Starts an operation on any machine, including this one.
     pub(crate) async fn operate(&self, node: &str, operation: Operation) -> Result<Channel> {
-        self.require_current_agent(node)?;
+        self.require_live_agent(node)?;
         let (_, stream) = self.call(node, Call::Operate(operation)).await?;
         Ok(Channel::over(stream.context("it has sent no stream")?))
     }
 
-    /// Fails with a better message than a call to a silent or an older agent.
-    pub(crate) fn require_current_agent(&self, node: &str) -> Result<()> {
+    /// Fails with a better message than a call to a silent agent.
+    pub(crate) fn require_live_agent(&self, node: &str) -> Result<()> {
         let network = self.network.borrow();
         let Some(machine) = network.view.machines.get(node) else {
             return Ok(());
         };
         let name = &machine.name;
-        let version = machine.offer.as_ref().map(|offer| offer.version);
         ensure!(machine.is_alive, "{name} does not answer: switch it on");
-        ensure!(
-            version.is_none_or(|version| version >= FIRST_VERSION),
-            "{name} has an older agent: upgrade hopmesh-work there"
-        );
         Ok(())
     }
 

@@ -17,7 +17,6 @@ use work_runtime::channel::Output;
 use crate::agent::Agent;
 use crate::commands::Report;
 use crate::objects::Change;
-use crate::operation::FIRST_VERSION;
 use crate::pull;
 use crate::volumes::groups::takers;
 use crate::volumes::listing;
@@ -113,29 +112,23 @@ fn machine_for(
     Ok(takers(&agent.network.borrow().view, &users, |_| true)?.remove(0))
 }
 
-/// A project from version 0.2 may have its volumes on several machines, and the agents of that
-/// version cannot keep volumes together. A service that gets its first claim may have the volumes
-/// of its image elsewhere.
+/// A project from version 0.2 may have its volumes on several machines. A service that gets its
+/// first claim may have the volumes of its image elsewhere.
 fn drop_impossible_companions(agent: &Agent, project: &mut Project) {
     let with_claims = workloads(project).filter(|(_, it)| it.claims().next().is_some());
     let homes = with_claims.flat_map(|(name, it)| agent.preview(name, it).homes);
     let machines = BTreeSet::from_iter(homes.filter_map(|it| it.holders.into_keys().next()));
-    let network = agent.network.borrow();
-    let mut offers = network.view.machines.values().flat_map(|it| &it.offer);
-    let reason = if machines.len() > 1 {
-        "`hopmesh work volumes move` brings them together"
-    } else if offers.any(|offer| offer.version < FIRST_VERSION) {
-        "upgrade hopmesh-work on all machines"
-    } else {
+    if machines.len() <= 1 {
         return;
-    };
+    }
 
     for (_, content) in &mut project.objects {
         if let Content::Workload(workload) = content
             && !std::mem::take(&mut workload.companions).is_empty()
         {
-            let note = format!("The volumes are not kept on one machine: {reason}.");
-            project.notes.insert(note);
+            let note = "The volumes are not kept on one machine: `hopmesh work volumes move` \
+                brings them together.";
+            project.notes.insert(note.into());
         }
     }
 }

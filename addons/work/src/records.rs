@@ -2,8 +2,7 @@
 //!
 //! A deleted name counts against the node's quota for two hours, so heads and slots have numbered
 //! names that are reused. [`Reservation`] and [`Leased`] are for the nodes, in their namespace
-//! `replicas` (docs/reference/api.md). Nodes of version 0.2 read the heads and the slots instead,
-//! and later ones still do (`src/driver/version_0_2.rs`).
+//! `replicas` (docs/reference/api.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,8 +28,6 @@ use crate::objects::workload_key;
 
 /// The name of a machine's [`Lease`].
 pub(crate) const LEASE: &str = "work/lease";
-/// The first agent marks a problem that is no failure with this prefix.
-const OLD_WAITING_PREFIX: &str = "waiting for etcd: ";
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -50,7 +47,7 @@ pub(crate) struct Claim {
     pub(crate) started_unix: u64,
     pub(crate) restarts: u32,
     pub(crate) problem: Option<String>,
-    /// The phase while the replica is not ready. The first agent does not publish it.
+    /// The phase while the replica is not ready.
     #[serde(default)]
     pub(crate) phase: Option<Phase>,
     #[serde(default)]
@@ -72,14 +69,10 @@ pub(crate) struct Bindings {
 
 impl Claim {
     pub(crate) fn unready_phase(&self) -> Phase {
-        let has_failed = self
-            .problem
-            .as_ref()
-            .is_some_and(|text| !text.starts_with(OLD_WAITING_PREFIX));
         let phase = self
             .phase
             .filter(|phase| matches!(phase, Phase::Starting | Phase::Failing | Phase::Stopping));
-        phase.unwrap_or(if has_failed {
+        phase.unwrap_or(if self.problem.is_some() {
             Phase::Failing
         } else {
             Phase::Starting
@@ -339,27 +332,6 @@ async fn apply<T: Row>(agent: &Agent, changes: BTreeMap<String, Option<T>>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_phase_of_an_older_agent_follows_from_its_problem() {
-        let claim = |text: &str| Claim {
-            problem: Some(text.into()),
-            ..Claim::default()
-        };
-        assert_eq!(
-            claim("waiting for etcd: no quorum").unready_phase(),
-            Phase::Starting
-        );
-        assert_eq!(claim("main has ended").unready_phase(), Phase::Failing);
-        assert_eq!(
-            Claim {
-                phase: Some(Phase::Starting),
-                ..claim("pulling")
-            }
-            .unready_phase(),
-            Phase::Starting
-        );
-    }
 
     #[test]
     fn the_largest_claim_and_bindings_fit_into_records() {

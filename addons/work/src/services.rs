@@ -165,11 +165,7 @@ async fn keep_names(agent: &Agent) {
 
 async fn set_dns_view(agent: &Agent, request: api::SetDnsViewRequest) -> Result<(), tonic::Status> {
     let mut wires = agent.node.client()?.wires();
-    if wires.set_dns_view(request.clone()).await.is_err() {
-        // A node of version 0.2 knows only this call. It refuses the other one as unknown or as
-        // forbidden.
-        wires.set_cluster_names(request).await?;
-    }
+    wires.set_dns_view(request).await?;
     Ok(())
 }
 

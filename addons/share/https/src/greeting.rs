@@ -2,8 +2,8 @@
 //! gets the secret.
 //!
 //! The proof is a TLS handshake, and the tunnel stays inside that session. An impostor that passes
-//! the handshake on to the real gateway therefore sees only ciphertext. Owners of older versions
-//! send their secret without TLS.
+//! the handshake on to the real gateway therefore sees only ciphertext. The owner on the gateway's
+//! own machine sends its secret without TLS.
 
 use std::io;
 use std::sync::Arc;

@@ -78,15 +78,6 @@ impl ActiveKeyExchange for Offered {
         Ok([&secret, classical.secret_bytes()].concat().into())
     }
 
-    /// Offers X25519 alone too, which saves a round trip with a server of version 0.2.0.
-    fn hybrid_component(&self) -> Option<(NamedGroup, &[u8])> {
-        Some((self.classical.group(), self.classical.pub_key()))
-    }
-
-    fn complete_hybrid_component(self: Box<Self>, share: &[u8]) -> Result<SharedSecret, Error> {
-        self.classical.complete(share)
-    }
-
     fn pub_key(&self) -> &[u8] {
         &self.share
     }

@@ -57,11 +57,6 @@ pub(crate) async fn create_link(
     let secret = Secret(sdk::random());
     let host = secret.host(&domain, offer.is_wildcard);
     if id != agent.node.id {
-        ensure!(
-            offer.has_proof,
-            "{}: it is too old to prove its certificate: update hopmesh-share there",
-            failure()
-        );
         proof::demand_unrevoked(&host, stream)
             .await
             .with_context(failure)?;
@@ -257,10 +252,6 @@ async fn register(
         "its domain or port has changed: create a new link"
     );
     let mut stream = if link.gateway_id != agent.node.id {
-        ensure!(
-            offer.has_proof,
-            "it is too old to prove its certificate: update hopmesh-share there"
-        );
         Either::Left(proof::demand(&secret.host(&offer.domain, offer.is_wildcard), stream).await?)
     } else {
         Either::Right(stream)

@@ -257,7 +257,7 @@ async fn copy_now(agent: &Agent, plan: &Plan, client: &Output) -> Result<String>
 
 /// Waits until another machine has our version of a backup.
 async fn await_plan(agent: &Agent, plan: &Plan, node: &str) -> Result<()> {
-    agent.require_current_agent(node)?;
+    agent.require_live_agent(node)?;
     let key = key(&plan.name);
     let head = agent.store.borrow().heads.get(&key).cloned();
     let head = head.context("the backup has just been deleted")?;

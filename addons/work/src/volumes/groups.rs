@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use work_model::{Key, NodeId};
-use work_placement::{Obstacle, Resources, Spec, View, obstacle_to_move};
+use work_placement::{Resources, Spec, View, obstacle_to_move};
 use work_runtime::transfer::Volume;
 
 use super::register::{Entry, needs, slot_of};
-use crate::operation::FIRST_VERSION;
 use crate::view::Network;
 
 pub(crate) type Group = Vec<Entry>;
@@ -169,8 +168,7 @@ pub(crate) fn takers(
     let mut reasons = vec![];
     for (node, machine) in view.machines.iter().filter(|(node, _)| is_candidate(node)) {
         let offer = machine.offer.clone().unwrap_or_default();
-        let too_old = (offer.version < FIRST_VERSION).then_some(Obstacle::Version);
-        match obstacle_to_move(view, &users, node).or(too_old) {
+        match obstacle_to_move(view, &users, node) {
             Some(obstacle) => reasons.push(format!("{} {obstacle}", machine.name)),
             None => {
                 let used = Resources::reserved(&machine.slots).memory_bytes;

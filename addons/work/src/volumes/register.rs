@@ -9,14 +9,13 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 use work_model::NodeId;
 use work_placement::limits::{HOLDERS_MAX, REPLICAS_MAX};
-use work_placement::{Custody, Home, Slot, SlotState, View};
+use work_placement::{Custody, Home, SlotState, View};
 use work_runtime::transfer::Volume;
 
 use super::{etcd_owner, is_claim_of};
 use crate::access::{DEPLOY, HOST};
 use crate::agent::Agent;
 use crate::limits::{CLOCK_SKEW_MAX_S, ENTRIES_MAX, PUBLISHED_ENTRIES_MAX};
-use crate::operation::FIRST_VERSION;
 use crate::program::{Program, Programs};
 use crate::records::{self, Row};
 
@@ -226,9 +225,6 @@ impl Agent {
                 merge(&mut entries, &entry);
             }
         }
-        for entry in self.first_holders(programs, &declared, view) {
-            merge(&mut entries, &entry);
-        }
         entries.retain(|_, entry| !self.is_deleted_claim(&entry.volume));
         for entry in entries.values_mut() {
             self.settle_tie(entry, programs, view);
@@ -282,42 +278,6 @@ impl Agent {
         }
         let by_label = |volume: Volume| (volume.label.clone(), volume);
         volumes.into_iter().map(by_label).collect()
-    }
-
-    /// Infers the holders among agents of version 0.2, which publish no entries.
-    fn first_holders(
-        &self,
-        programs: &Programs,
-        declared: &BTreeMap<String, Volume>,
-        view: &View,
-    ) -> Vec<Entry> {
-        let claims = self.claim_labels().into_iter();
-        let claims = BTreeMap::from_iter(claims.map(|(label, (_, uid))| (uid, label)));
-        let mut entries = vec![];
-        for (node, machine) in &view.machines {
-            let offer = machine.offer.as_ref();
-            if offer.is_some_and(|offer| offer.version >= FIRST_VERSION) {
-                continue;
-            }
-            // An earlier revision may have had no volume.
-            let has_volume = |slot: &&Slot| {
-                let program = programs.get(&slot.workload);
-                (SlotState::Starting..=SlotState::Ready).contains(&slot.state)
-                    && program
-                        .is_some_and(|it| (it.head.uid, it.revision) == (slot.uid, slot.revision))
-            };
-            let slots = machine.slots.iter().filter(has_volume);
-            let slots = slots.map(|slot| crate::pod::name(&slot.workload, slot.ordinal));
-            let bound = machine
-                .claims
-                .keys()
-                .flat_map(|uid| claims.get(uid).cloned());
-            for volume in bound.chain(slots).flat_map(|label| declared.get(&label)) {
-                let custody = Custody::first(node, &machine.name);
-                entries.push(Entry::unused(volume.clone()).with(custody));
-            }
-        }
-        entries
     }
 
     /// Whether its claim was deleted or created again. An unknown claim may still arrive.

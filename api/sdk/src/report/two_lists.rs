@@ -1,13 +1,12 @@
 //! The JSON form of a list of problems, for `#[serde(flatten, with = "two_lists")]`.
 //!
-//! `problems` has their sentences, as in version 0.2. `problem_codes` has their codes, in the same
-//! order.
+//! `problems` has their sentences, and `problem_codes` their codes in the same order.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Problem;
 
-/// The code of a problem that a service of version 0.2 has reported.
+/// The code of a problem that a service has reported without one.
 const UNKNOWN: &str = "unknown";
 
 #[derive(Default, Serialize, Deserialize)]
@@ -60,7 +59,7 @@ mod tests {
     use crate::report::{Problem, Report};
 
     #[test]
-    fn a_report_is_understood_by_and_from_version_0_2() {
+    fn a_report_has_two_lists_and_may_lack_the_codes() {
         let report = Report {
             problems: vec![Problem::new("a-code", "a text")],
             ..Report::default()

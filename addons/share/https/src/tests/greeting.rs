@@ -127,7 +127,7 @@ async fn an_impostor_cannot_borrow_the_handshake_of_a_web_server() {
 }
 
 #[tokio::test]
-async fn an_old_owner_sends_its_secret_without_tls() {
+async fn a_local_owner_sends_its_secret_without_tls() {
     let certificate = Authority::new().issue(DOMAIN, 3000);
     let (mut owner, gateway) = duplex(1 << 16);
     owner.write_all(&SECRET.0).await.unwrap();
