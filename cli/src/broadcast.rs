@@ -39,11 +39,6 @@ impl Broadcast {
                 `broadcast.enabled`, and must not have joined with a public link.";
             lines.push(reason.to_owned().into());
         }
-        if !reply.older_machines.is_empty() {
-            let machines = reply.older_machines.join(", ");
-            let problem = format!("The older Hopmesh on {machines} may not take part: upgrade it.");
-            lines.extend(text::problem(&problem, context.screen));
-        }
         if reply.is_partial {
             let problem = "This network is so large that they reach only the machines that \
                 `hopmesh peers` shows as connected.";

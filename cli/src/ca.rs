@@ -43,7 +43,7 @@ impl Ca {
             Self::Show => return show(context),
             Self::Replace { admin_days, yes } => {
                 let question = "Browsers and phones will reject the network's sites until they \
-                    trust the new CA, and servers with version 0.2.0 must be upgraded. Replace it?";
+                    trust the new CA. Replace it?";
                 if !yes && question::can_ask() && !question::confirm(question, err)? {
                     return Err(Failure::Failed("the CA stays as it is".to_owned()));
                 }

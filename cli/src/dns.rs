@@ -69,28 +69,21 @@ enum Command {
         #[arg(value_name = "SERVER", required = true)]
         servers: Vec<String>,
     },
-    /// The former spelling of `remove --forward`
-    #[command(hide = true)]
-    Unforward {
-        /// A domain, or `everything`
-        domain: String,
-    },
 }
 
 impl Dns {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        let command = match self.command {
-            Some(Command::Remove { name, forward, .. }) if forward => {
-                Command::Unforward { domain: name }
-            }
-            command => command.unwrap_or(Command::List),
-        };
+        let command = self.command.unwrap_or(Command::List);
 
         // The reply lists only the entries that the command concerns, so it may be empty after a
         // removal.
         let if_empty = match &command {
+            Command::Remove {
+                name,
+                forward: true,
+                ..
+            } => format!("{name} is no longer forwarded."),
             Command::Remove { name, .. } => format!("{name} no longer has records."),
-            Command::Unforward { domain } => format!("{domain} is no longer forwarded."),
             Command::List | Command::Add { .. } | Command::Forward { .. } => {
                 format!(
                     "No entries yet: see `{}`.",
@@ -118,6 +111,21 @@ impl Dns {
                     .await
             }
             Command::Remove {
+                name: domain,
+                forward: true,
+                ..
+            } => {
+                // An empty list of servers stops the forwarding.
+                client
+                    .dns()
+                    .forward(api::ForwardDnsRequest {
+                        domain,
+                        servers: vec![],
+                        seen: None,
+                    })
+                    .await
+            }
+            Command::Remove {
                 name, kind, value, ..
             } => {
                 client
@@ -131,17 +139,6 @@ impl Dns {
                     .forward(api::ForwardDnsRequest {
                         domain,
                         servers,
-                        seen: None,
-                    })
-                    .await
-            }
-            Command::Unforward { domain } => {
-                // An empty list of servers stops the forwarding.
-                client
-                    .dns()
-                    .forward(api::ForwardDnsRequest {
-                        domain,
-                        servers: vec![],
                         seen: None,
                     })
                     .await
@@ -198,13 +195,5 @@ fn problems(reply: &api::DnsEntries) -> Vec<String> {
             Vec::from_iter(names).join(", ")
         )
     };
-    let mut problems: Vec<String> = names.into_iter().map(sentence).collect();
-
-    if !reply.ignored_by.is_empty() {
-        let machines = reply.ignored_by.join(", ");
-        problems.push(format!(
-            "The older Hopmesh on {machines} may ignore these entries: upgrade it."
-        ));
-    }
-    problems
+    names.into_iter().map(sentence).collect()
 }

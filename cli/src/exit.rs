@@ -59,12 +59,6 @@ pub(super) enum Exit {
     /// Approve a machine as an exit (admins only)
     #[command(after_help = "Example:\n  hopmesh exit approve home-server")]
     Approve(Target),
-    /// The former spelling of `remove`
-    #[command(hide = true)]
-    Withdraw,
-    /// The former spelling of `remove MACHINE`
-    #[command(hide = true)]
-    Reject(Target),
 }
 
 #[derive(Debug, Args)]
@@ -105,14 +99,12 @@ impl Exit {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         match self {
             Self::Offer => offer(context, false),
-            Self::Remove { node: None } | Self::Withdraw => offer(context, true),
+            Self::Remove { node: None } => offer(context, true),
             Self::Use(arguments) => arguments.run(context),
             Self::List => list(context),
             Self::Approval { setting } => set_approval(context, setting == Approval::Required),
             Self::Approve(Target { node }) => approve(context, node, false),
-            Self::Remove { node: Some(node) } | Self::Reject(Target { node }) => {
-                approve(context, node, true)
-            }
+            Self::Remove { node: Some(node) } => approve(context, node, true),
         }
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Invite {
     #[command(subcommand)]
     command: Option<Command>,
     /// Name of the new machine (default: it chooses one)
-    #[arg(long = "machine-name", alias = "node-name", value_name = "NAME")]
+    #[arg(long = "machine-name", value_name = "NAME")]
     #[arg(value_parser = value::label, allow_hyphen_values = true)]
     node_name: Option<String>,
     /// IPv4 mesh address of the new machine (default: a free one)
@@ -87,7 +87,6 @@ enum Command {
     },
     /// Remove an invite; machines that have joined with it stay
     #[command(after_help = "Example:\n  hopmesh invite remove k3vq7dma")]
-    #[command(alias = "cancel")]
     Remove {
         /// ID from `hopmesh invite list`, or the invite itself
         #[arg(value_name = "ID")]
@@ -162,14 +161,6 @@ pub(super) fn print(
     context: &mut Context<'_>,
     err: &mut dyn Write,
 ) -> Result<(), Failure> {
-    if !reply.older_machines.is_empty() {
-        let names = sdk::clean(&reply.older_machines.join(", "));
-        let _closed = writeln!(
-            err,
-            "Warning: the new machine cannot reach the older Hopmesh on {names}: upgrade it"
-        );
-    }
-
     let outside = text::outside(
         reply.outside.as_ref(),
         api::OutsideAccess::text_for_machines,

@@ -152,8 +152,6 @@ enum Command {
     #[command(subcommand)]
     Ca(ca::Ca),
     Services(service::Services),
-    #[command(flatten)]
-    Former(service::Former),
     #[command(subcommand)]
     Record(record::Records),
     Web(web::Web),
@@ -304,7 +302,6 @@ fn dispatch(
         Command::Trust(command) => command.run(context),
         Command::Ca(command) => command.run(context, err),
         Command::Services(command) => command.run(context),
-        Command::Former(command) => command.run(context),
         Command::Record(command) => command.run(context),
         Command::Web(command) => command.run(context),
         Command::Settings(command) => command.run(context),

@@ -130,7 +130,7 @@ fn table(machines: &[api::Machine]) -> Table<9> {
             cell(role(machine)),
             cell(&user_or_tags(machine)),
             cell(&machine.system),
-            cell(version(machine)),
+            cell(machine.version.as_str()),
             cell(&machine.host),
             machine.addresses.get(1..).unwrap_or_default().join(" "),
         ]);
@@ -171,15 +171,6 @@ fn role(machine: &api::Machine) -> &str {
         .unwrap_or_default()
 }
 
-fn version(machine: &api::Machine) -> &str {
-    /// The first protocol revision whose nodes report their version.
-    const REPORTING_REVISION: u32 = 6;
-    let is_older = machine
-        .revision
-        .is_some_and(|revision| revision < REPORTING_REVISION);
-    if is_older { "older" } else { &machine.version }
-}
-
 fn details(machine: &api::Machine) -> Table<2> {
     let mut table = Table::new();
     let mut row = |label: &str, value: &str| {
@@ -213,7 +204,7 @@ fn details(machine: &api::Machine) -> Table<2> {
     row("user", machine.user());
     row("tags", &machine.tags.join(" "));
     row("system", &machine.system);
-    row("version", version(machine));
+    row("version", machine.version.as_str());
     row("joined", &machine.joined_unix.map(date).unwrap_or_default());
     row("signed by", &machine.signed_by);
     row("reserved names", &machine.services.join(" "));
@@ -227,12 +218,8 @@ fn last_seen(machine: &api::Machine) -> String {
     let short = state(machine);
     match (machine.is_online, machine.last_seen_unix) {
         _ if machine.is_suspended => short,
-        (None, _) => format!(
-            "{short}: the older Hopmesh on {} does not report its guests",
-            machine.host
-        ),
         (Some(false), Some(unix_s)) => format!("{short}, {}", date(unix_s)),
-        (Some(_), _) => short,
+        (Some(_) | None, _) => short,
     }
 }
 

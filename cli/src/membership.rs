@@ -16,14 +16,11 @@ pub(super) enum Command {
     Rename {
         /// Name, mesh address or ID prefix of another machine (admins, or its user) or of a guest
         /// (default: this machine)
-        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node, conflicts_with = "node")]
+        #[arg(value_name = "MACHINE|GUEST", value_parser = value::node)]
         other: Option<String>,
         /// The new name
         #[arg(value_name = "NEW", value_parser = value::label, allow_hyphen_values = true)]
         name: String,
-        /// The former spelling of the first argument
-        #[arg(long, hide = true, value_name = "MACHINE", value_parser = value::node)]
-        node: Option<String>,
     },
     /// Assign a mesh address to a machine
     #[command(after_help = "Example:\n  hopmesh assign laptop 10.7.0.9")]
@@ -50,11 +47,8 @@ pub(super) enum Command {
 impl Command {
     pub(super) fn run(self, context: &mut Context<'_>, err: &mut dyn Write) -> Result<(), Failure> {
         match self {
-            Self::Rename { other, name, node } => {
-                let request = api::RenameRequest {
-                    name,
-                    node: other.or(node),
-                };
+            Self::Rename { other, name } => {
+                let request = api::RenameRequest { name, node: other };
                 let reply = root_key::call(context, err, async |client| {
                     client.membership().rename(request.clone()).await
                 })?;

@@ -407,11 +407,8 @@ fn status(context: &mut Context<'_>) -> Result<(), Failure> {
     let short = |versions| short_ids(versions, "+").unwrap_or("none".to_owned());
     let mut table = Table::with_headings(["MACHINE", "VERSION", "STATE"]);
     for machine in &reply.machines {
-        let may_lack_report = matches!(
-            machine.state(),
-            PolicyState::OldNode | PolicyState::Unspecified
-        );
-        let version = if may_lack_report && machine.versions.is_empty() {
+        let version = if machine.state() == PolicyState::Unspecified && machine.versions.is_empty()
+        {
             "?".to_owned()
         } else {
             short(&machine.versions)
@@ -448,8 +445,7 @@ fn describe(state: PolicyState) -> &'static str {
         PolicyState::Different => "differs; it catches up when it connects",
         PolicyState::Held => "also enforces a void version; see `hopmesh status` there",
         PolicyState::Closed => "denies all traffic; see `hopmesh status` there",
-        PolicyState::OldNode => "older Hopmesh, which may miss changes: upgrade it",
-        PolicyState::Unspecified => "no report; it is offline or runs an older Hopmesh",
+        PolicyState::OldNode | PolicyState::Unspecified => "no report; it is offline",
     }
 }
 

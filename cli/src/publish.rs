@@ -110,24 +110,9 @@ impl Publish {
     pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
         let request = self.request()?;
         let is_https = request.https_port.is_some();
-        let needs_header = request.proxy_protocol;
-        let server_uid = request.server_uid;
         let reply = client::call(context, async |client| {
             client.services().publish(request).await
         })?;
-
-        // An older daemon ignores request fields that it does not know, so check the reply.
-        let ignored = [
-            (is_https && reply.url.is_none(), "HTTPS"),
-            (needs_header && !reply.proxy_protocol, "the PROXY protocol"),
-            (server_uid != reply.server_uid, "its user"),
-        ];
-        if let Some((_, feature)) = ignored.iter().find(|(is_ignored, _)| *is_ignored) {
-            return Err(Failure::Failed(format!(
-                "the daemon is older than this command, and has published the service without \
-                 {feature}: restart it, and publish again"
-            )));
-        }
 
         let trust = context.command_line("trust");
         let here = context
@@ -242,12 +227,8 @@ impl Unpublish {
 fn published(reply: &api::PublishReply) -> String {
     let version = text::optional(" version ", &reply.version);
     let to = text::optional(", proxied to ", &reply.to);
-    let at = match reply.dns_name.as_str() {
-        // The daemon is older than this command.
-        "" => reply.addresses.join(" and "),
-        name => format!("{name}:{}", reply.port),
-    };
-    let at = reply.url.clone().unwrap_or(at);
+    let at = reply.url.clone();
+    let at = at.unwrap_or_else(|| format!("{}:{}", reply.dns_name, reply.port));
     format!("{}{version} is published at {at}{to}", reply.name)
 }
 

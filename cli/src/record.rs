@@ -88,7 +88,6 @@ pub(super) enum Records {
     },
     /// Remove a record of this machine
     #[command(after_help = "Example:\n  hopmesh record remove notes/door")]
-    #[command(alias = "delete")]
     Remove {
         /// Name of the record
         #[arg(value_name = "NAME", value_parser = value::record)]

@@ -53,16 +53,6 @@ pub(super) enum Route {
         #[arg(value_name = "PREFIX", value_parser = value::prefix)]
         prefix: IpNet,
     },
-    /// The former spelling of `remove PREFIX`
-    #[command(hide = true)]
-    Withdraw {
-        /// The prefix of the subnet that others see
-        #[arg(value_name = "PREFIX", value_parser = value::prefix)]
-        prefix: IpNet,
-    },
-    /// The former spelling of `remove MACHINE PREFIX`
-    #[command(hide = true)]
-    Reject(Target),
     /// Make all members prefer some routers of a subnet, instead of the nearest (admins only)
     #[command(after_help = "Example:\n  hopmesh route prefer 192.168.9.0/24 office spare")]
     Prefer {
@@ -110,7 +100,7 @@ impl Route {
                     context,
                 )
             }
-            Self::Remove { node: None, prefix } | Self::Withdraw { prefix } => {
+            Self::Remove { node: None, prefix } => {
                 let request = api::WithdrawRouteRequest {
                     prefix: prefix.to_string(),
                 };
@@ -139,8 +129,7 @@ impl Route {
             Self::Remove {
                 node: Some(node),
                 prefix,
-            }
-            | Self::Reject(Target { node, prefix }) => {
+            } => {
                 let request = api::RejectRouteRequest {
                     node,
                     prefix: prefix.to_string(),

@@ -7,19 +7,16 @@ use cmdline::{Context, Failure};
 use super::client::{self, Daemon};
 use super::publish::{Unpublish, labels};
 use super::text::{self, Line, Table, Tone};
-use super::{installation, swarm, value};
+use super::{swarm, value};
 
 /// List, resolve, watch or remove services
 #[derive(Debug, Args)]
-#[command(alias = "service")]
 #[command(after_help = "Example:\n  \
         hopmesh services\n  \
         hopmesh services resolve web\n  \
         hopmesh services watch\n  \
         hopmesh services --json | jq '.services[].instances'\n\n\
         If an owner is marked as unconfirmed, no admin has confirmed its claim to the name yet.")]
-#[command(mut_subcommand("install", |former| former.hide(true)))]
-#[command(mut_subcommand("uninstall", |former| former.hide(true)))]
 pub(super) struct Services {
     #[command(subcommand)]
     action: Option<Action>,
@@ -32,27 +29,6 @@ enum Action {
     Resolve(Resolve),
     Watch(Watch),
     Remove(Unpublish),
-    /// `hopmesh install` was once `service install`.
-    #[command(flatten)]
-    Installation(installation::Command),
-}
-
-/// The former spellings of the subcommands of `services`.
-#[derive(Debug, Subcommand)]
-pub(super) enum Former {
-    #[command(hide = true)]
-    Resolve(Resolve),
-    #[command(hide = true)]
-    Watch(Watch),
-    #[command(hide = true)]
-    Unpublish(Unpublish),
-    /// The same as `hopmesh services watch SERVICE --rtt`
-    #[command(hide = true)]
-    Swarm {
-        /// Name of the service
-        #[arg(value_name = "SERVICE", value_parser = value::label)]
-        name: String,
-    },
 }
 
 /// Print the healthy instances of a service, one ADDRESS:PORT per line, best first
@@ -99,18 +75,6 @@ impl Services {
             Action::Resolve(resolve) => resolve.run(context),
             Action::Watch(watch) => watch.run(context),
             Action::Remove(service) => service.run(context),
-            Action::Installation(command) => command.run(context),
-        }
-    }
-}
-
-impl Former {
-    pub(super) fn run(self, context: &mut Context<'_>) -> Result<(), Failure> {
-        match self {
-            Self::Resolve(resolve) => resolve.run(context),
-            Self::Watch(watch) => watch.run(context),
-            Self::Unpublish(service) => service.run(context),
-            Self::Swarm { name } => swarm::run(name, context),
         }
     }
 }

@@ -170,7 +170,7 @@ pub(super) fn abridged(items: impl ExactSizeIterator<Item = String>, shown_max: 
         .join(", ")
 }
 
-/// Formats the verdict on reachability as a paragraph. An older daemon has none.
+/// Formats the verdict on reachability as a paragraph.
 pub(super) fn outside(
     access: Option<&api::OutsideAccess>,
     text_of: fn(&api::OutsideAccess) -> String,

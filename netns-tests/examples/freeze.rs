@@ -81,7 +81,7 @@ fn main() {
     fill_nsm(member, &mut facts);
     fill_work(member, &mut facts);
     fill_share(member, friend, &mut facts);
-    let open = founder.run_node(&["up", "--open", "--node-name", "founder"]);
+    let open = founder.run_node(&["up", "--open", "--machine-name", "founder"]);
     founder.json(&["publish", "chess", "--port", "3000", "--health", "none"]);
     facts["nodes"]["founder"] = describe(&open);
     facts["open_link"] = json!(open.invite);
@@ -143,7 +143,7 @@ fn enrol(admin: &Machine, others: [&Machine; 4], facts: &mut Value) {
         "zone=home",
     ]);
     member.json(&["record", "put", "notes/door", "open"]);
-    retry(admin, &["resolve", "git"]);
+    retry(admin, &["services", "resolve", "git"]);
     retry(admin, &["tag", laptop.name(), "staff"]);
     // This machine does not learn of its revocation, like a stolen one.
     revoked.stop();
@@ -273,7 +273,7 @@ fn fill_share(member: &Machine, friend: &Machine, facts: &mut Value) {
     Visitor::adopt(friend, visitor).must_echo();
     facts["share_link"] = link.into();
     facts["stopped_link"] = agent.create(&["stopped", "--port", "8000"]).into();
-    member.json(&["share", "stop", "stopped"]);
+    member.json(&["share", "remove", "stopped"]);
     let [chain, key] = ["chain", "key"].map(|name| format!("{folder}/{name}.pem"));
     member.json(&[
         "share",

@@ -299,7 +299,7 @@ impl Machine {
 
     /// Runs `up` with the machine's name, and waits until the node is up.
     pub fn up(&self) -> Up {
-        self.run_node(&["up", "--node-name", &self.name])
+        self.run_node(&["up", "--machine-name", &self.name])
     }
 
     /// Signs the shortest policy with which a network may have users.
@@ -324,7 +324,7 @@ impl Machine {
 
     /// Runs `join` with the machine's name, and waits until the node is up.
     pub fn join(&self, invite: &str) -> Up {
-        self.run_node(&["join", invite, "--node-name", &self.name])
+        self.run_node(&["join", invite, "--machine-name", &self.name])
     }
 
     /// Starts a daemon and waits until it reports that it is up.

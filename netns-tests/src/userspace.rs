@@ -22,13 +22,13 @@ impl Machine {
     /// Like [`Machine::up`], with `--userspace` and as `nobody`.
     pub fn up_userspace(&self) -> Up {
         self.become_nobody();
-        self.run_node(&["up", "--userspace", "--node-name", &self.name])
+        self.run_node(&["up", "--userspace", "--machine-name", &self.name])
     }
 
     /// Like [`Machine::join`], with `--userspace` and as `nobody`.
     pub fn join_userspace(&self, invite: &str) -> Up {
         self.become_nobody();
-        self.run_node(&["join", invite, "--userspace", "--node-name", &self.name])
+        self.run_node(&["join", invite, "--userspace", "--machine-name", &self.name])
     }
 
     /// Runs any command as `nobody`, and waits for its end.

@@ -65,7 +65,6 @@ enum Action {
     /// Show the shares of this machine and their visitors
     List,
     /// Remove a share and disconnect its visitors
-    #[command(alias = "stop")]
     Remove {
         /// Name of the service, or the ID of one of its links
         name: String,
@@ -161,8 +160,7 @@ pub(crate) fn creator() -> u32 {
     sudo.unwrap_or_else(|| rustix::process::getuid().as_raw())
 }
 
-/// The command queries the node itself, because a node with version 0.2.0 does not answer the
-/// agent.
+/// Whether the node uses the DHT; `None` if it does not answer.
 async fn node_uses_dht(options: &Options) -> Option<bool> {
     let client = api::connect(&options.daemon_socket()).await.ok()?;
     Some(

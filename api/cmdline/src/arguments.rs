@@ -56,7 +56,7 @@ pub struct Global {
 #[derive(Debug, Args)]
 pub struct StartOptions {
     /// Name of this machine when it creates or joins a network (default: the host name)
-    #[arg(long = "machine-name", alias = "node-name", value_name = "NAME")]
+    #[arg(long = "machine-name", value_name = "NAME")]
     #[arg(value_parser = label, allow_hyphen_values = true)]
     pub node_name: Option<String>,
     /// Run the node in the foreground, even if the service is installed

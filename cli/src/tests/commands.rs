@@ -1,4 +1,4 @@
-//! Tests of how people find commands and names: the help, former spellings, completions, and `ip`.
+//! Tests of how people find commands and names: the help, completions, and `ip`.
 
 use std::collections::BTreeSet;
 
@@ -101,28 +101,18 @@ fn the_help_fits_about_one_screen() {
 }
 
 #[test]
-fn former_spellings_behave_like_the_new_ones() {
+fn services_lists_by_default() {
     let daemon = daemon();
-    for (former, new) in [
-        ("service", "services"),
-        ("services", "services list"),
-        ("resolve web --nearest", "services resolve web --nearest"),
-        ("watch web", "services watch web"),
-        ("swarm web", "services watch web --rtt"),
-    ] {
-        let [former, new] = [former, new].map(|line| daemon.run(&Vec::from_iter(line.split(' '))));
-        assert!(!new.out.is_empty(), "{new:?}");
-        assert_eq!(
-            (former.code, former.out, former.err),
-            (new.code, new.out, new.err)
-        );
-    }
+    let listed = daemon.run(&["services", "list"]).out;
+    assert!(!listed.is_empty());
+    assert_eq!(daemon.run(&["services"]).out, listed);
+}
+
+#[test]
+fn install_and_uninstall_work_below_another_root() {
     let root = tempfile::tempdir().unwrap();
-    for (command, word) in [("service install", "installed "), ("uninstall", "removed ")] {
-        let arguments = command
-            .split(' ')
-            .chain(["--root", root.path().to_str().unwrap()]);
-        let done = hopmesh(&Vec::from_iter(arguments));
+    for (command, word) in [("install", "installed "), ("uninstall", "removed ")] {
+        let done = hopmesh(&[command, "--root", root.path().to_str().unwrap()]);
         assert!(done.out.starts_with(word), "{done:?}");
     }
 }
@@ -226,8 +216,8 @@ fn completions_depend_on_the_position() {
         ("exit use ", "a auto b c d none"),
         ("guest remove ", "phone"),
         ("services resolve w", "web"),
-        ("resolve w", "web"),
-        ("unpublish d", "db"),
+        ("services resolve w", "web"),
+        ("services remove d", "db"),
         ("invite --replace ", "a b c d"),
         ("invite --replace=b", "--replace=b"),
         ("peers --w", "--wide"),

@@ -55,5 +55,8 @@ fn dns_arguments_reach_the_daemon() {
         &["dns", "forward", "everything", "pi"],
         forward(vec!["pi".to_owned()]),
     );
-    assert_sends::<_, api::DnsEntries>(&["dns", "unforward", "everything"], forward(vec![]));
+    assert_sends::<_, api::DnsEntries>(
+        &["dns", "remove", "--forward", "everything"],
+        forward(vec![]),
+    );
 }

@@ -48,7 +48,7 @@ fn arguments_about_invites_reach_the_daemon() {
     for words in [
         &["invite", "--uses", "0"][..],
         &["invite", "--uses", "2", "--reusable"],
-        &["invite", "cancel"],
+        &["invite", "remove"],
     ] {
         assert_eq!(hopmesh(words).code, 2, "{words:?}");
     }
@@ -132,7 +132,7 @@ fn a_cancellation_names_the_machines_that_stay() {
             ..<_>::default()
         })
     });
-    let out = daemon.run(&["invite", "cancel", "k3vq"]).out;
+    let out = daemon.run(&["invite", "remove", "k3vq"]).out;
     assert!(
         out.starts_with("Cancelled invite k3vq7dma.\nJoined with it: web, web-2;"),
         "{out}"

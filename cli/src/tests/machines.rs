@@ -80,7 +80,7 @@ fn commands_name_their_machine() {
         node: Some(node()),
     };
     assert_sends::<_, api::RenameReply>(&["rename", "b", "nas"], rename.clone());
-    assert_sends::<_, api::RenameReply>(&["rename", "nas", "--node", "b"], rename);
+    assert_sends::<_, api::RenameReply>(&["rename", "b", "nas"], rename);
 }
 
 #[test]

@@ -185,7 +185,7 @@ fn arguments_of_put_and_delete_reach_the_daemon() {
     let request = api::DeleteRecordRequest {
         name: "notes/door".to_owned(),
     };
-    assert_sends::<_, api::DeleteRecordReply>(&["record", "delete", "notes/door"], request);
+    assert_sends::<_, api::DeleteRecordReply>(&["record", "remove", "notes/door"], request);
 }
 
 #[test]

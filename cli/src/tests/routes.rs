@@ -129,7 +129,7 @@ fn route_commands_print_their_results() {
         );
     }
     assert_eq!(
-        daemon.run(&["route", "withdraw", "10.50.1.0/24"]).out,
+        daemon.run(&["route", "remove", "10.50.1.0/24"]).out,
         "10.50.1.0/24 is no longer advertised.\n"
     );
 }
@@ -188,7 +188,7 @@ fn route_arguments_reach_the_daemon() {
     }
     assert_sends::<_, api::ListRoutesReply>(&["route", "list"], api::ListRoutesRequest {});
     let request = api::WithdrawRouteRequest { prefix: prefix() };
-    assert_sends::<_, api::WithdrawRouteReply>(&["route", "withdraw", "10.9.0.0/16"], request);
+    assert_sends::<_, api::WithdrawRouteReply>(&["route", "remove", "10.9.0.0/16"], request);
     let request = api::ApproveRouteRequest {
         node: node(),
         prefix: prefix(),
@@ -198,5 +198,5 @@ fn route_arguments_reach_the_daemon() {
         node: node(),
         prefix: prefix(),
     };
-    assert_sends::<_, api::RejectRouteReply>(&["route", "reject", "b", "10.9.0.0/16"], request);
+    assert_sends::<_, api::RejectRouteReply>(&["route", "remove", "b", "10.9.0.0/16"], request);
 }

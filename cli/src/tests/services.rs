@@ -195,14 +195,14 @@ fn resolve_prints_addresses_that_a_script_can_use() {
         ];
         Ok(api::ResolveReply { name, instances })
     });
-    let done = daemon.run(&["resolve", "web"]);
+    let done = daemon.run(&["services", "resolve", "web"]);
     let golden = "10.7.0.3:8080\n10.7.0.1:8080\n";
     assert_eq!(
         (done.code, done.out.as_str(), done.err.as_str()),
         (0, golden, "")
     );
     assert_eq!(
-        daemon.run(&["resolve", "web", "--json"]).json(),
+        daemon.run(&["services", "resolve", "web", "--json"]).json(),
         json!({ "name": "web", "instances": [
             json_of("c", 3, "2", json!(12.0)), json_of("a", 1, "1", json!(null)),
         ] })
@@ -217,23 +217,23 @@ fn arguments_of_resolve_reach_the_daemon() {
     };
     let labels = BTreeMap::from([("zone".to_owned(), "z2".to_owned())]);
     for (words, request) in [
-        (&["resolve", "web"][..], web()),
+        (&["services", "resolve", "web"][..], web()),
         (
-            &["resolve", "web", "--nearest"],
+            &["services", "resolve", "web", "--nearest"],
             api::ResolveRequest {
                 nearest: true,
                 ..web()
             },
         ),
         (
-            &["resolve", "WEB", "--version", "2"],
+            &["services", "resolve", "WEB", "--version", "2"],
             api::ResolveRequest {
                 version: Some("2".to_owned()),
                 ..web()
             },
         ),
         (
-            &["resolve", "web", "--label", "zone=z2"],
+            &["services", "resolve", "web", "--label", "zone=z2"],
             api::ResolveRequest { labels, ..web() },
         ),
     ] {
@@ -246,13 +246,13 @@ fn resolve_explains_an_empty_result() {
     let sentence = "db has no instances: its owner only reserves the name";
     let daemon = FakeDaemon::new()
         .on(move |_: api::ResolveRequest| Err::<(), _>(Status::failed_precondition(sentence)));
-    let done = daemon.run(&["resolve", "db"]);
+    let done = daemon.run(&["services", "resolve", "db"]);
     let golden = format!("hopmesh: {sentence}\n");
     assert_eq!(
         (done.code, done.out.as_str(), done.err.as_str()),
         (1, "", golden.as_str())
     );
-    let done = daemon.run(&["resolve", "db", "--json"]);
+    let done = daemon.run(&["services", "resolve", "db", "--json"]);
     assert_eq!(
         done.json(),
         json!({ "error": sentence, "code": "failed-precondition" })
@@ -305,7 +305,7 @@ fn watch_prints_existing_instances_and_then_each_change() {
         web(ChangeKind::Removed, instance("a", 1, "1", Some(0.0))),
         web(ChangeKind::Changed, ill(instance("c", 3, "2", Some(12.0)))),
     ])
-    .run(&["watch"]);
+    .run(&["services", "watch"]);
     let golden = "\
 = db belongs to a former member
 = web belongs to a
@@ -335,8 +335,8 @@ fn watch_prints_one_json_line_per_change() {
     );
     let released = change(ChangeKind::Released, "db", None);
     let present = change(ChangeKind::Present, "", None);
-    let done =
-        changing(vec![owned("db", "", "id9"), added, present, released]).run(&["watch", "--json"]);
+    let done = changing(vec![owned("db", "", "id9"), added, present, released])
+        .run(&["services", "watch", "--json"]);
     let lines: Vec<Value> = done
         .out
         .lines()
@@ -357,7 +357,10 @@ fn watch_prints_one_json_line_per_change() {
 
 #[test]
 fn watch_asks_for_one_name_or_for_all() {
-    for (words, name) in [(&["watch", "DB"][..], Some("db")), (&["watch"], None)] {
+    for (words, name) in [
+        (&["services", "watch", "DB"][..], Some("db")),
+        (&["services", "watch"], None),
+    ] {
         let (sender, asked) = std::sync::mpsc::channel();
         let daemon = FakeDaemon::new().on_stream(move |request: api::WatchRequest| {
             sender.send(request.name).unwrap();
@@ -440,7 +443,9 @@ fn publish_prints_the_name_and_unpublish_confirms() {
         );
     }
     assert_eq!(
-        daemon.run(&["unpublish", "web", "--version", "2"]).out,
+        daemon
+            .run(&["services", "remove", "web", "--version", "2"])
+            .out,
         "Removed the service web.\n"
     );
     assert_eq!(
@@ -449,7 +454,7 @@ fn publish_prints_the_name_and_unpublish_confirms() {
          It is also in the configuration: remove it there, or the next start publishes it again.\n"
     );
     assert_eq!(
-        daemon.run(&["unpublish", "web", "--json"]).json(),
+        daemon.run(&["services", "remove", "web", "--json"]).json(),
         json!({ "name": "web", "withdrawn": 2, "is_configured": true })
     );
 }
@@ -539,5 +544,8 @@ fn arguments_of_publish_reach_the_daemon() {
         name: text("web"),
         version: Some(text("2")),
     };
-    assert_sends::<_, api::UnpublishReply>(&["unpublish", "web", "--version", "2"], request);
+    assert_sends::<_, api::UnpublishReply>(
+        &["services", "remove", "web", "--version", "2"],
+        request,
+    );
 }

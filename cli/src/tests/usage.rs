@@ -59,9 +59,9 @@ const COMMANDS: &[&[&str]] = &[
     &["trust", "--system"],
     &["ca", "replace", "--admin-days", "60", "--yes"],
     &["services"],
-    &["resolve", "web"],
-    &["watch"],
-    &["unpublish", "web"],
+    &["services", "resolve", "web"],
+    &["services", "watch"],
+    &["services", "remove", "web"],
     &["swarm", "web"],
     &["record", "list"],
     &["web"],
@@ -186,13 +186,13 @@ const MISTAKES: &[&[&str]] = &[
     &["top", "--interval-ms", "0"],
     &["--network", "a.b", "status"],
     &["--network", "../etc", "status"],
-    &["up", "--node-name", "my laptop"],
+    &["up", "--machine-name", "my laptop"],
     &["invite", "--expires", "1w"],
     &["invite", "--expires", "0s"],
     &["invite", "--role", "king"],
     &["invite", "--address", "10.7.0"],
-    &["invite", "--node-name", "-x"],
-    &["join", "x", "--node-name", "é"],
+    &["invite", "--machine-name", "-x"],
+    &["join", "x", "--machine-name", "é"],
     &["ping"],
     &["ping", "b", "-c", "0"],
     &["ping", "b", "-c", "x"],
@@ -240,11 +240,11 @@ const MISTAKES: &[&[&str]] = &[
     &["publish", "web", "--port", "80", "--health", "http:up"],
     &["publish", "web", "--port", "80", "--ttl", "2s"],
     &["publish", "web", "--port", "80", "--allow-publisher", "a b"],
-    &["unpublish"],
+    &["services", "remove"],
     &["services", "web"],
-    &["resolve"],
-    &["resolve", "web", "--label", "=x"],
-    &["watch", "web", "db"],
+    &["services", "resolve"],
+    &["services", "resolve", "web", "--label", "=x"],
+    &["services", "watch", "web", "db"],
     &["swarm"],
     &["services", "watch", "--rtt"],
     &["ip", "-4", "-6"],
@@ -256,7 +256,7 @@ const MISTAKES: &[&[&str]] = &[
     &["record", "get", "notes"],
     &["record", "list", "notes/door"],
     &["record", "watch", "notes/a b"],
-    &["record", "delete"],
+    &["record", "remove"],
     &["web", "--port", "0"],
     &["completions", "tcsh9"],
 ];
@@ -379,7 +379,7 @@ fn invites() -> ([&'static str; 11], [api::InviteRequest; 3]) {
     };
     let full_words = [
         "invite",
-        "--node-name",
+        "--machine-name",
         "Web-1",
         "--address",
         "10.7.0.9",
@@ -462,13 +462,13 @@ fn other_arguments_reach_the_daemon() {
         name: "web".to_owned(),
         version: None,
     };
-    assert_sends::<_, api::UnpublishReply>(&["unpublish", "web"], request);
+    assert_sends::<_, api::UnpublishReply>(&["services", "remove", "web"], request);
     assert_sends::<_, api::DownReply>(&["down"], api::DownRequest {});
     for (words, force) in [(&["leave"][..], false), (&["leave", "--force"], true)] {
         assert_sends::<_, api::LeaveReply>(words, api::LeaveRequest { force });
     }
     assert!(matches!(
-        parse(&["up", "--node-name", "A"]).command,
+        parse(&["up", "--machine-name", "A"]).command,
         Parsed::Lifecycle(lifecycle::Command::Up(_))
     ));
 }

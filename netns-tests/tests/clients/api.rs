@@ -158,10 +158,10 @@ fn a_record_is_on_all_machines_until_it_expires_or_is_deleted() {
     let seen = wait_for_change(&watch, seen, "changed", "a", "closed");
 
     b.refused(
-        &["record", "delete", "notes/door"],
+        &["record", "remove", "notes/door"],
         &["this machine has no record notes/door"],
     );
-    let _ = a.json(&["record", "delete", "notes/door"]);
+    let _ = a.json(&["record", "remove", "notes/door"]);
     wait_for_change(&watch, seen, "removed", "a", "closed");
     await_values(&b, "notes/door", &[]);
     c.refused(
@@ -202,7 +202,7 @@ fn programs_write_records_only_in_their_namespaces() {
     fs::write(folder.join("passwd"), "nobody:x:65534:65534::/:/bin/sh\n").unwrap();
     let file = folder.join("hopmesh/callers/hub.toml");
     fs::create_dir_all(file.parent().unwrap()).unwrap();
-    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     fs::set_permissions(a.state_dir(), fs::Permissions::from_mode(0o755)).unwrap();
     let _ = a.json(&["record", "put", "work/slot", "full"]);
     let program = |args: &[&str]| a.nobody_runs(&a.state_dir(), args);
@@ -236,14 +236,14 @@ fn programs_write_records_only_in_their_namespaces() {
     assert_eq!(names, ["hub/door", "work/slot"]);
     for words in [
         &["record", "put", "work/slot", "free"][..],
-        &["record", "delete", "work/slot"],
+        &["record", "remove", "work/slot"],
     ] {
         refused(
             program(words),
             &["namespace work", "`namespaces`", "/etc/hopmesh/callers"],
         );
     }
-    let _ = program(&["record", "delete", "hub/door"]).ok();
+    let _ = program(&["record", "remove", "hub/door"]).ok();
     assert_eq!(
         values(&a, "work/slot"),
         [("a".to_owned(), "full".to_owned())]

@@ -144,7 +144,7 @@ impl<'a> Admin<'a> {
             disk: OwnDisk::new(machine),
             values: vec![("DIR", machine.folder().display().to_string())],
         };
-        let up = machine.adopt(admin.launch(format!("up --node-name a {options}").trim()));
+        let up = machine.adopt(admin.launch(format!("up --machine-name a {options}").trim()));
         let [first, second, ..] = up.v4.octets();
         admin.values.push(("NET", format!("{first}.{second}")));
         let copy = admin.json("recovery create");

@@ -33,23 +33,6 @@ const OPENINGS: [&str; 8] = [
     "command_line(\"",
     "command_line(&format!(\"",
 ];
-/// These still work, but no text should teach them.
-const FORMER_SPELLINGS: [&str; 14] = [
-    "service",
-    "resolve",
-    "watch",
-    "swarm",
-    "unpublish",
-    "route withdraw",
-    "route reject",
-    "exit withdraw",
-    "exit reject",
-    "invite cancel",
-    "record delete",
-    "dns unforward",
-    "share stop",
-    "wire close",
-];
 
 /// The help of each command that was asked for, or `None` if the command does not exist.
 #[derive(Default)]
@@ -168,9 +151,6 @@ impl Programs {
                     return Ok(());
                 }
                 command.push(word.to_owned());
-                if FORMER_SPELLINGS.contains(&command.join(" ").as_str()) {
-                    return Err("use the current spelling".to_owned());
-                }
                 help = self.help(&command).ok_or(format!("no command {word}"))?;
             }
         }

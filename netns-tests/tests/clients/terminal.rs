@@ -79,7 +79,7 @@ fn each_shell_completes_commands_machines_and_services() {
     let a = lab.machine("a");
     a.up();
     let laptop = lab.machine("laptop");
-    laptop.join(&a.invite(&["--node-name", "laptop"]));
+    laptop.join(&a.invite(&["--machine-name", "laptop"]));
     let _ = a.json(&["publish", "photos", "--port", "80"]);
     // A node that has just started listens to its peers before it claims a name.
     wait_until("the service is listed", DEADLINE, || {

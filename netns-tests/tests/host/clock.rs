@@ -30,7 +30,7 @@ fn hopmesh(machine: &Machine, clock: &OwnClock, args: &[&str]) -> Done {
 }
 
 fn starts(machine: &Machine, clock: &OwnClock) -> Up {
-    let args = ["up", "--node-name", machine.name()];
+    let args = ["up", "--machine-name", machine.name()];
     machine.adopt(machine.launch(&clock.wrap().each_ref().map(String::as_str), &args, None))
 }
 
@@ -142,7 +142,7 @@ fn a_start_with_a_clock_50_years_back_loses_nothing() {
     let _ = a.json(&["publish", "web", "--port", "80", "--health", "none"]);
     let port = |port: u16| {
         wait_until("b finds web", DEADLINE, || {
-            let found = b.hopmesh(&["resolve", "web"]);
+            let found = b.hopmesh(&["services", "resolve", "web"]);
             (found.code == Some(0) && found.stdout.contains(&format!("\"port\":{port}")))
                 .then_some(())
         });

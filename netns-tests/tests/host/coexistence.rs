@@ -51,7 +51,7 @@ fn programs_that_query_only_the_first_server_resolve_every_name() {
         &a,
         &format!("nameserver {}\n", isp.underlay4().expect("IPv4")),
     );
-    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     let own = a.status()["node"]["addresses"][0]
         .as_str()
         .expect("the node must have an address")
@@ -160,7 +160,7 @@ fn the_machines_own_dns_server_gets_port_53_in_any_start_order() {
 fn the_dns_server_works_without_nftables() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&without_nftables(), &["up", "--machine-name", "a"], None));
     let own = a.status()["node"]["addresses"][0]
         .as_str()
         .expect("the node must have an address")
@@ -190,11 +190,15 @@ fn names_resolve_as_soon_as_a_machine_is_up() {
         let found = said(machine, etc, &["getent", "ahostsv4", name]);
         found.split_whitespace().next().map(str::to_owned)
     };
-    a.adopt(a.launch(&etc[0].wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc[0].wrap(), &["up", "--machine-name", "a"], None));
     let own = asked(&a, &etc[0], "a.home.internal");
     assert!(own.is_some(), "the machine's own name must resolve");
     let invite = a.invite(&[]);
-    b.adopt(b.launch(&etc[1].wrap(), &["join", &invite, "--node-name", "b"], None));
+    b.adopt(b.launch(
+        &etc[1].wrap(),
+        &["join", &invite, "--machine-name", "b"],
+        None,
+    ));
     assert_eq!(
         asked(&b, &etc[1], "a.home.internal"),
         own,
@@ -211,7 +215,7 @@ fn names_resolve_again_after_a_dhcp_client_has_overwritten_resolv_conf() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
-    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     let path = a.folder().join("etc/resolv.conf");
     let new = "domain example.org\nnameserver 192.0.2.54\n";
     for (way, is_in_place) in [("in place", true), ("by a rename", false)] {
@@ -254,7 +258,7 @@ fn a_mounted_resolv_conf_is_written_in_place() {
         mounted.display()
     );
     let wrap = [&etc.wrap()[..], &["sh", "-c", &mount, "sh"]].concat();
-    a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&wrap, &["up", "--machine-name", "a"], None));
     let text = std::fs::read_to_string(&mounted).expect("the file must be readable");
     assert!(text.contains("hopmesh") && text.ends_with(BEFORE), "{text}");
     a.stop();
@@ -292,7 +296,7 @@ fn a_program_that_keeps_undoing_our_settings_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
-    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     let path = a.folder().join("etc/resolv.conf");
     let problem = wait_until("status names the conflict", DEADLINE, || {
         if etc.resolv_conf().contains("hopmesh") {

@@ -20,7 +20,7 @@ fn said(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Value {
 }
 
 fn starts(machine: &Machine, disk: &OwnDisk, args: &[&str]) -> Up {
-    let args = [args, &["--node-name", machine.name()]].concat();
+    let args = [args, &["--machine-name", machine.name()]].concat();
     machine.adopt(machine.launch(&disk.wrap().each_ref().map(String::as_str), &args, None))
 }
 
@@ -78,7 +78,7 @@ fn carries_on(fault: &Fault) {
     }
     // The issuer cannot record that the invite has been used.
     c.refused(
-        &["join", &earlier, "--node-name", "c"],
+        &["join", &earlier, "--machine-name", "c"],
         &["cannot enrol anyone now", "hopmesh status"],
     );
     let problems = said(&a, &disk, &["status"])["problems"]

@@ -150,7 +150,7 @@ mod long {
     /// it answered.
     fn join(joiner: &Machine, admin: &Running, invite: &str, name: &str) -> Option<()> {
         joiner.wipe();
-        let mut run = joiner.launch(&[], &["join", invite, "--node-name", name], None);
+        let mut run = joiner.launch(&[], &["join", invite, "--machine-name", name], None);
         let membership = joiner.state_dir().join("network.state");
         wait_until("the join has ended", EMULATED_DEADLINE, || {
             assert!(run.runs(), "a confirmed invite must work: {}", run.stderr());
@@ -173,7 +173,7 @@ mod long {
             interrupted: 0,
         };
         let admin = trial.computer.boot();
-        let founded = admin.run_node("up --node-name admin");
+        let founded = admin.run_node("up --machine-name admin");
         admin.shell("echo unsynced >/disk/control");
         drop(admin);
         for round in 0..=cuts {
@@ -228,7 +228,7 @@ mod long {
         let up = a.up();
         let computer = Emulated::new(lab.machine("laptop"));
         let laptop = computer.boot();
-        let joined = laptop.run_node(&format!("join {} --node-name laptop", a.invite(&[])));
+        let joined = laptop.run_node(&format!("join {} --machine-name laptop", a.invite(&[])));
         await_ping(&laptop, &up);
         // The node ignores suspends of less than 30 seconds.
         laptop.shell("echo +45 >/sys/class/rtc/rtc0/wakealarm && echo mem >/sys/power/state");

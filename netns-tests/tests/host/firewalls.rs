@@ -131,7 +131,7 @@ fn each_verdict_includes_the_rules_of_iptables_legacy() {
     server.shell(close);
     // Like the service, this node cannot read those rules.
     let wrap = ["setpriv", "--bounding-set=-net_raw", "--inh-caps=-net_raw"];
-    server.adopt(server.launch(&wrap, &["up", "--node-name", "server"], None));
+    server.adopt(server.launch(&wrap, &["up", "--machine-name", "server"], None));
 
     server.allow_everything();
     for command in ["status", "netcheck", "invite", "user add ana"] {

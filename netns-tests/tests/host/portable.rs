@@ -50,7 +50,7 @@ fn a_node_joins_resolves_names_and_is_cleaned_up_after_a_crash() {
     let up = a.up();
     let joined = p.adopt(p.launch(
         &etc.wrap(),
-        &["join", &a.invite(&[]), "--node-name", "p"],
+        &["join", &a.invite(&[]), "--machine-name", "p"],
         None,
     ));
     for (theirs, own) in up.addresses().into_iter().zip(joined.addresses()) {

@@ -47,7 +47,7 @@ fn serve_office(
     let wrap = with_mount(mounts);
     router.adopt(router.launch(
         &wrap.each_ref().map(String::as_str),
-        &["up", "--node-name", "r"],
+        &["up", "--machine-name", "r"],
         None,
     ));
     member.join(&router.invite(&[]));
@@ -164,7 +164,7 @@ fn a_router_without_nat_lets_no_neighbour_into_the_mesh() {
 fn the_dns_server_moves_to_port_53_when_its_redirects_cannot_be_restored() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.adopt(a.launch(&["unshare", "-m"], &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&["unshare", "-m"], &["up", "--machine-name", "a"], None));
     let inside = |script: &str| {
         a.run(&[
             "nsenter",
@@ -236,7 +236,7 @@ fn members_are_reachable_from_a_sandbox_without_routing_rules_marks_ipv6_and_off
     let preload = format!("LD_PRELOAD={library}");
     b.adopt(b.launch(
         &["env", &preload],
-        &["join", &a.invite(&[]), "--node-name", "b"],
+        &["join", &a.invite(&[]), "--machine-name", "b"],
         None,
     ));
     b.await_ping(up.v4.into(), DEADLINE);

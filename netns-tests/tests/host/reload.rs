@@ -35,7 +35,7 @@ fn set_refuses_a_key_that_a_variable_of_the_node_replaces() {
     let a = lab.machine("a");
     a.configure("");
     let variables = ["env", "HOPMESH_LOG_LEVEL=debug", "HOPMESH_HOP_ENABLED="];
-    a.adopt(a.launch(&variables, &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&variables, &["up", "--machine-name", "a"], None));
 
     let before = a.json(&["get", "log.level"]);
     a.refused(&["set", "log.level", "error"], &["HOPMESH_LOG_LEVEL"]);

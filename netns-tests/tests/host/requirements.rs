@@ -342,7 +342,7 @@ fn a_program_may_do_what_its_package_declares() {
     fs::create_dir_all(file.parent().unwrap()).unwrap();
     fs::write(&file, "user = \"nobody\"\nallow = [\"whois\"]\n").unwrap();
     a.configure("[viewers]\nenabled = false\n");
-    let up = a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    let up = a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     open(&a.state_dir());
     let program = |args: &[&str]| a.nobody_runs(&a.state_dir(), args);
     let address = format!("{}:443", up.v4);

@@ -96,7 +96,11 @@ fn a_forged_role_does_not_create_an_admin() {
     let mut altered = content(&invite);
     assert_eq!(altered[place + 4], 0, "the role must follow the expiry");
     altered[place + 4] = 1;
-    let run = b.launch(&[], &["join", &forge(&altered), "--node-name", "b"], None);
+    let run = b.launch(
+        &[],
+        &["join", &forge(&altered), "--machine-name", "b"],
+        None,
+    );
     if run
         .wait_stdout(DEADLINE, |text| {
             text.contains("\"addresses\"").then_some(())
@@ -134,7 +138,7 @@ fn no_altered_invite_grants_more_than_the_original() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     let founder = a.up();
-    let invite = a.invite(&["--node-name", "b"]);
+    let invite = a.invite(&["--machine-name", "b"]);
     let honest = content(&invite);
     // Start all attempts at once, with separate state directories, because most of them wait for an
     // answer that never arrives.

@@ -159,7 +159,7 @@ fn only_one_of_two_simultaneous_joins_succeeds() {
         let invite = a.invite(&[]);
         let names = ["b", "c"].map(|name| format!("{name}{round}"));
         let start = |machine: &Machine, name: &str| {
-            machine.launch(&[], &["join", &invite, "--node-name", name], None)
+            machine.launch(&[], &["join", &invite, "--machine-name", name], None)
         };
         let runs = [start(&b, &names[0]), start(&c, &names[1])];
         let is_up = |text: &str| text.contains("\"addresses\"").then_some(());
@@ -190,7 +190,7 @@ fn only_one_of_two_simultaneous_joins_succeeds() {
         } else {
             (&b, &names[0])
         };
-        let again = loser.run_node(&["join", &a.invite(&[]), "--node-name", name]);
+        let again = loser.run_node(&["join", &a.invite(&[]), "--machine-name", name]);
         loser.must_ping(founder.v4.into());
         assert_eq!(again.network, founder.network);
         loser.kill();
@@ -221,25 +221,28 @@ fn a_name_must_be_a_free_dns_label() {
         "\u{1b}[31m",
     ];
     for name in bad {
-        printable(&a.refused(&["up", &format!("--node-name={name}")], &["name"]));
+        printable(&a.refused(&["up", &format!("--machine-name={name}")], &["name"]));
     }
     a.up();
     for name in bad {
-        printable(&a.refused(&["invite", &format!("--node-name={name}")], &["name"]));
+        printable(&a.refused(&["invite", &format!("--machine-name={name}")], &["name"]));
     }
     let invite = a.invite(&[]);
-    b.refused(&["join", &invite, "--node-name", "not a name"], &["name"]);
+    b.refused(
+        &["join", &invite, "--machine-name", "not a name"],
+        &["name"],
+    );
     // A name that is in use is rejected if the user requested it. Names are case-insensitive.
     b.refused(
-        &["join", &invite, "--node-name", "a"],
+        &["join", &invite, "--machine-name", "a"],
         &["name", "taken|already|use"],
     );
     b.refused(
-        &["join", &invite, "--node-name", "A"],
+        &["join", &invite, "--machine-name", "A"],
         &["name", "taken|already|use"],
     );
     a.refused(
-        &["invite", "--node-name", "a"],
+        &["invite", "--machine-name", "a"],
         &["name", "taken|already|use"],
     );
     // These attempts have not used up the invite.
@@ -263,7 +266,7 @@ fn an_invite_grants_its_name_address_and_role() {
     let wanted = std::net::Ipv4Addr::from(wanted);
     let text = wanted.to_string();
     let invite = a.invite(&[
-        "--node-name",
+        "--machine-name",
         "guest-room",
         "--address",
         &text,

@@ -100,7 +100,7 @@ fn a_machine_is_renamed_and_its_old_name_keeps_working() {
     let c = lab.machine("c");
     let invite = a.invite(&[]);
     let refused = c
-        .launch(&[], &["join", &invite, "--node-name", "b"], None)
+        .launch(&[], &["join", &invite, "--machine-name", "b"], None)
         .done(DEADLINE);
     assert_ne!(refused.code, Some(0), "{refused:?}");
     assert_eq!(b.stop().code, Some(0));

@@ -9,7 +9,7 @@ use netns_tests::{DEADLINE, Internet, Lab, Machine, NatKind, OwnDht, Process, Up
 const PROBE: &str = include_str!("../policy/probe.py");
 
 fn found(machine: &Machine) -> (Up, String) {
-    let up = machine.run_node(&["up", "--network", "garden", "--open", "--node-name", "a"]);
+    let up = machine.run_node(&["up", "--network", "garden", "--open", "--machine-name", "a"]);
     let link = up.invite.clone().unwrap();
     (up, link)
 }
@@ -139,15 +139,18 @@ fn no_range_takes_the_subnets_of_a_stopped_network() {
         founder.configure("[network]\nipv4_range = '10.96.0.0/16'\n");
     }
     let (up, link) = found(&stranger);
-    let (_, open) = member.run_node_in("garden", &["join", &link, "--node-name", "m"]);
+    let (_, open) = member.run_node_in("garden", &["join", &link, "--machine-name", "m"]);
     wait_until("the range is in the mesh", DEADLINE, || {
         into_mesh(&up.v4.to_string())
     });
     assert_eq!(into_mesh(PRINTER), None);
     drop(open);
 
-    office.run_node(&["up", "--network", "office", "--node-name", "o"]);
-    let joining = member.launch_in("office", &["join", &office.invite(&[]), "--node-name", "m"]);
+    office.run_node(&["up", "--network", "office", "--machine-name", "o"]);
+    let joining = member.launch_in(
+        "office",
+        &["join", &office.invite(&[]), "--machine-name", "m"],
+    );
     let refusal = joining.done(DEADLINE);
     let said = refusal.stdout + &refusal.stderr;
     assert!(said.contains(&format!("overlaps with {SUBNET}")), "{said}");

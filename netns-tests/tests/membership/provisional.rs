@@ -42,8 +42,8 @@ fn a_member_admits_a_machine_while_the_admin_is_off() {
     });
     c.must_ping(founder.v4.into());
 
-    b.refused(&["invite", "cancel", invite], &["admin"]);
-    let cancelled = a.json(&["invite", "cancel", invite]);
+    b.refused(&["invite", "remove", invite], &["admin"]);
+    let cancelled = a.json(&["invite", "remove", invite]);
     assert_eq!(cancelled["invite"]["machines"], serde_json::json!(["c"]));
     wait_until("the member has the cancellation", DEADLINE, || {
         listed(&b).filter(|it| it["state"] == "cancelled")

@@ -210,7 +210,7 @@ fn a_revoked_machine_can_join_again_as_another_node() {
     let left = b.hopmesh(&["leave", "--force"]);
     assert!(matches!(left.code, Some(0 | 1)), "{left:?}");
     b.wipe();
-    let again = b.run_node(&["join", &a.invite(&[]), "--node-name", "b-again"]);
+    let again = b.run_node(&["join", &a.invite(&[]), "--machine-name", "b-again"]);
     assert_ne!(again.id, second.id);
     b.must_ping(founder.v4.into());
     a.must_ping(again.v4.into());

@@ -44,7 +44,10 @@ fn no_process_argument_contains_the_invite() {
         String::from_utf8_lossy(&bytes).replace('\0', " ")
     };
     let arguments = shown("cmdline");
-    assert!(arguments.ends_with("join - --node-name b "), "{arguments}");
+    assert!(
+        arguments.ends_with("join - --machine-name b "),
+        "{arguments}"
+    );
     assert!(
         !arguments.contains(&invite) && !shown("environ").contains(&invite),
         "{arguments}"
@@ -52,7 +55,7 @@ fn no_process_argument_contains_the_invite() {
     // Users do not have to pass it as an argument, either.
     c.adopt(c.launch(
         &[],
-        &["join", "--node-name", "c"],
+        &["join", "--machine-name", "c"],
         Some(a.invite(&[]).as_bytes()),
     ));
     let typed = lab

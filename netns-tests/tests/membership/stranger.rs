@@ -11,7 +11,14 @@ use share_netns_tests::Share;
 
 /// `serve ADDRESS` answers on some ports; `ADDRESS TRAFFIC` prints the result of an attempt.
 const PROBE: &str = include_str!("../policy/probe.py");
-const FOUND_GARDEN: [&str; 6] = ["up", "--network", "garden", "--open", "--node-name", "evil"];
+const FOUND_GARDEN: [&str; 6] = [
+    "up",
+    "--network",
+    "garden",
+    "--open",
+    "--machine-name",
+    "evil",
+];
 
 /// Whether a machine routes packets for an address to an interface.
 fn routes_to(machine: &Machine, address: &str, interface: &str) -> bool {

@@ -29,7 +29,7 @@ fn join_takes_the_invite_from_a_file_a_credential_or_the_environment() {
         let invite = a.invite(&[]);
         fs::write(&file, format!("{invite}\n")).unwrap();
         let variable = format!("HOPMESH_INVITE={invite}");
-        let mut words = vec!["join", "--node-name", name];
+        let mut words = vec!["join", "--machine-name", name];
         let wrap = match name {
             "credential" => ["env", &credentials],
             "variable" => ["env", &variable],

@@ -415,7 +415,7 @@ fn a_machine_that_leaves_is_removed() {
         (!peers.iter().any(|peer| gone(&peer))).then_some(())
     });
     // The machine has deleted its state, so a new invite makes it a new node.
-    let again = b.join(&a.invite(&["--node-name", "b2"]).clone());
+    let again = b.join(&a.invite(&["--machine-name", "b2"]).clone());
     assert_ne!(again.id, joiner.id);
     a.must_ping(again.v4.into());
 }
@@ -478,7 +478,7 @@ fn a_node_keeps_running_when_nobody_reads_its_output() {
     let a = lab.machine("a");
     let b = lab.machine("b");
     // The reader of the output exits after the first line, as with `hopmesh up | head -1`.
-    let script = "$1 --state-dir $2 --json up --node-name a 2>&1 | head -n 1";
+    let script = "$1 --state-dir $2 --json up --machine-name a 2>&1 | head -n 1";
     let binary = netns_tests::hopmesh().display().to_string();
     let state = a.state_dir().display().to_string();
     let _running = a.start(&["sh", "-c", script, "sh", &binary, &state]);

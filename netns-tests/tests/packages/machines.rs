@@ -92,11 +92,18 @@ fn two_machines_work_unattended_after_installation() {
     let [ada, bob] = &mut machines;
     installing_starts_nothing(ada, &before[0]);
 
-    let _ = ada.shell("hopmesh up --node-name ada");
+    let _ = ada.shell("hopmesh up --machine-name ada");
     let invite = invite(ada);
     for changed in [true, false] {
         let joined = bob
-            .run(&["hopmesh", "join", &invite, "--node-name", "bob", "--json"])
+            .run(&[
+                "hopmesh",
+                "join",
+                &invite,
+                "--machine-name",
+                "bob",
+                "--json",
+            ])
             .ok();
         assert!(
             joined.contains(&format!("\"changed\":{changed}")),
@@ -179,10 +186,10 @@ fn other_services_of_a_home_server_keep_working() {
         install(machine, "first.deb");
     }
     let before = server.shell("cat /etc/resolv.conf");
-    let _ = server.shell("hopmesh up --node-name server");
+    let _ = server.shell("hopmesh up --machine-name server");
     let invite = invite(&server);
     let _ = laptop
-        .run(&["hopmesh", "join", &invite, "--node-name", "laptop"])
+        .run(&["hopmesh", "join", &invite, "--machine-name", "laptop"])
         .ok();
     for (when, must_reboot) in [("at first", false), ("after a reboot", true)] {
         if must_reboot {

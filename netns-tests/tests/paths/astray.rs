@@ -64,8 +64,8 @@ fn two_networks_of_the_same_machines_do_not_use_each_other_as_underlay() {
             .expect("the reply must have an invite")
             .to_owned()
     };
-    let _a = a.run_node_in("office", &["join", &invite(), "--node-name", "a"]);
-    let (office_b, _b) = b.run_node_in("office", &["join", &invite(), "--node-name", "b"]);
+    let _a = a.run_node_in("office", &["join", &invite(), "--machine-name", "a"]);
+    let (office_b, _b) = b.run_node_in("office", &["join", &invite(), "--machine-name", "b"]);
     a.must_ping(office_b.v4.into());
     let other = a.ping_on(office_b.v4.into(), 50);
     stays_by_hop(a, &ups[1]);

@@ -29,7 +29,7 @@ fn join(machine: &Machine, etc: &OwnEtc, invite: &str) -> Up {
     machine.configure_resolver(ONLY_DNS);
     machine.adopt(machine.launch(
         &etc.wrap(),
-        &["join", invite, "--node-name", machine.name()],
+        &["join", invite, "--machine-name", machine.name()],
         None,
     ))
 }

@@ -41,7 +41,7 @@ impl Company {
     /// Runs `login`, and lets a person do what it says.
     fn begin(&self, machine: &Machine, account: &str, options: &[&str]) -> Process {
         let command = [
-            &["login", &self.link, "--node-name", machine.name()],
+            &["login", &self.link, "--machine-name", machine.name()],
             options,
         ]
         .concat();

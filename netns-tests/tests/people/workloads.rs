@@ -14,7 +14,7 @@ fn show(machine: &Machine, settings: &Value, token: &str) -> Process {
         link,
         "--token-file",
         "-",
-        "--node-name",
+        "--machine-name",
         machine.name(),
     ];
     machine.launch(&[], &command, Some(token.as_bytes()))

@@ -14,7 +14,7 @@ fn joins_and_reaches_a_service_by_name(architecture: &str) {
     let pi = computer.boot();
     assert_eq!(pi.shell("uname -m").trim(), "aarch64");
     pi.shell("echo nameserver 192.0.2.254 >/etc/resolv.conf; export HOPMESH_DNS_HOST=auto");
-    let joined = pi.run_node(&format!("join {} --node-name pi", founder.invite(&[])));
+    let joined = pi.run_node(&format!("join {} --machine-name pi", founder.invite(&[])));
     let fetch = || {
         wait_until("the service is reached by name", EMULATED_DEADLINE, || {
             let page = pi.try_shell("timeout 10 wget -q -O - http://files.home.internal:8000")?;

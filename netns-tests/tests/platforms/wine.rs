@@ -41,7 +41,7 @@ fn an_ordinary_user_joins_a_linux_node_and_carries_tcp_in_both_directions() {
     );
     let node = windows.start(
         USER,
-        &["join", "--userspace", "--node-name", "windows", &invite],
+        &["join", "--userspace", "--machine-name", "windows", &invite],
     );
     let joined = node.wait_stdout(2 * DEADLINE, |text| text.lines().find_map(Up::parse));
     let joined = joined.unwrap_or_else(|| panic!("{}", node.stderr()));

@@ -181,13 +181,13 @@ fn announcements_of_a_member_do_not_divert_packets_for_a_subnet() {
 
     // Without a router for the subnet, packets are not sent at all.
     let capture = member.capture(&to_subnet);
-    router.json(&["route", "withdraw", subnet]);
+    router.json(&["route", "remove", subnet]);
     wait_until("the subnet has no router", DEADLINE, || {
         (state(&member) == "pending-approval").then_some(())
     });
     send_to(&member, &[address]);
     is_empty(capture, &member);
-    founder.json(&["route", "reject", "r", subnet]);
+    founder.json(&["route", "remove", "r", subnet]);
 }
 
 /// Whether `from` can connect to a service at `address` and receive data.

@@ -136,7 +136,7 @@ fn up_with_resolver(founder: &Machine, resolver: &Machine) -> (Up, Process) {
         &format!("nameserver {}\n", resolver.underlay4().expect("IPv4")),
     );
     (
-        founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", founder.name()], None)),
+        founder.adopt(founder.launch(&etc.wrap(), &["up", "--machine-name", founder.name()], None)),
         server,
     )
 }

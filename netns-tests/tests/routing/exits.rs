@@ -144,12 +144,12 @@ fn ground() -> Fixture {
     let found = [&exits[0], &user].map(Machine::host_snapshot);
     for (number, exit) in exits.iter().enumerate() {
         let etc = OwnEtc::new(exit, &format!("nameserver {address}\n"));
-        let words = ["up", "--node-name", exit.name()];
+        let words = ["up", "--machine-name", exit.name()];
         if number == 0 {
             exit.adopt(exit.launch(&etc.wrap(), &words, None));
         } else {
             let invite = exits[0].invite(&[]);
-            let words = ["join", &invite, "--node-name", exit.name()];
+            let words = ["join", &invite, "--machine-name", exit.name()];
             exit.adopt(exit.launch(&etc.wrap(), &words, None));
         }
     }
@@ -171,7 +171,7 @@ impl Fixture {
     fn start(&self) {
         let node = self
             .user
-            .launch(&self.etc.wrap(), &["up", "--node-name", "u"], None);
+            .launch(&self.etc.wrap(), &["up", "--machine-name", "u"], None);
         self.user.adopt(node);
     }
 
@@ -318,7 +318,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     user.configure_resolver("");
     let joined = user.launch(
         &ground.etc.wrap(),
-        &["join", &first.invite(&[]), "--node-name", "u"],
+        &["join", &first.invite(&[]), "--machine-name", "u"],
         None,
     );
     user.adopt(joined);
@@ -397,7 +397,7 @@ fn no_traffic_bypasses_the_exit_whatever_happens() {
     user.json(&["exit", "use", "f"]);
     ground.await_way(&site, &Fixture::by(second));
     assert!(ground.resolves("again.example.org"));
-    second.json(&["exit", "withdraw"]);
+    second.json(&["exit", "remove"]);
     wait_until("the exit is withdrawn", DEADLINE, || {
         (exit_of(&user.status()).1 == "not-an-exit").then_some(())
     });
@@ -510,7 +510,7 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     let user = &ground.user;
     user.adopt(user.launch(
         &ground.etc.wrap(),
-        &["join", &exit.invite(&[]), "--node-name", "u"],
+        &["join", &exit.invite(&[]), "--machine-name", "u"],
         None,
     ));
     exit.json(&["exit", "offer"]);
@@ -616,7 +616,7 @@ fn allowed_local_networks_stay_reachable_except_their_name_servers() {
     let page = Site::new(&printer);
     user.adopt(user.launch(
         &ground.etc.wrap(),
-        &["join", &exit.invite(&[]), "--node-name", "u"],
+        &["join", &exit.invite(&[]), "--machine-name", "u"],
         None,
     ));
     exit.json(&["exit", "offer"]);
@@ -674,7 +674,7 @@ fn a_machine_with_a_wrong_clock_reaches_the_internet_through_its_exit() {
     let user = &ground.user;
     let exit = &ground.exits[0];
     let site = Site::new(&ground.site);
-    let words = ["join", &exit.invite(&[]), "--node-name", "u"];
+    let words = ["join", &exit.invite(&[]), "--machine-name", "u"];
     user.adopt(user.launch(&ground.etc.wrap(), &words, None));
     offered(user, &ground.exits[..1]);
     let _ = user.json(&["exit", "use", "e"]);

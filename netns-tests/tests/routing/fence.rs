@@ -174,7 +174,7 @@ fn without_nftables_the_routes_stay_after_down() {
     let lab = Lab::new();
     let [a, b] = ["a", "b"].map(|name| lab.machine(name));
     let up = a.up();
-    let join = ["join", &a.invite(&[]), "--node-name", "b"];
+    let join = ["join", &a.invite(&[]), "--machine-name", "b"];
     b.adopt(b.launch(&without_nftables(), &join, None));
     b.must_ping(up.v4.into());
     b.stop();

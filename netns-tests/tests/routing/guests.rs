@@ -77,7 +77,7 @@ fn guests_behind_nats_join_through_a_member_and_can_be_removed() {
         .underlay4()
         .expect("the machine must have an IPv4 address");
     let etc = OwnEtc::new(&founder, &format!("nameserver {address}\n"));
-    let up = founder.adopt(founder.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    let up = founder.adopt(founder.launch(&etc.wrap(), &["up", "--machine-name", "nas"], None));
     // This node is not an admin, so an admin must assign the addresses of its guests.
     let host = internet.public("host");
     let joined = host.join(&founder.invite(&[]));

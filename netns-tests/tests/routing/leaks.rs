@@ -183,13 +183,13 @@ fn the_direct_replies_of_a_second_network_do_not_pass_the_kill_switch() {
     exit.json(&["exit", "offer"]);
     user.join(&exit.invite(&[]));
 
-    let (_, _founder) = router.run_node_in("office", &["up", "--node-name", "r"]);
+    let (_, _founder) = router.run_node_in("office", &["up", "--machine-name", "r"]);
     let in_office = |words: &[&str]| router.launch_in("office", words).done(DEADLINE).ok();
     let invite: serde_json::Value = serde_json::from_str(&in_office(&["invite"])).unwrap();
     let join = [
         "join",
         invite["invite"].as_str().unwrap(),
-        "--node-name",
+        "--machine-name",
         "u",
     ];
     let _second = user.run_node_in("office", &join);
@@ -223,7 +223,7 @@ fn only_the_names_of_the_exit_and_of_the_owner_pass_the_kill_switch() {
         &user,
         &format!("nameserver {}\n", resolver.underlay4().unwrap()),
     );
-    let join = ["join", &exit.invite(&[]), "--node-name", "u"];
+    let join = ["join", &exit.invite(&[]), "--machine-name", "u"];
     user.adopt(user.launch(&etc.wrap(), &join, None));
     user.await_ping(address.into(), DEADLINE);
     use_exit(&user, &["e"]);

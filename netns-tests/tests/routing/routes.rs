@@ -257,9 +257,9 @@ fn left_as_found(
     router.up();
     router.kill();
     router.up();
-    router.json(&["route", "withdraw", OFFICE]);
-    router.json(&["route", "withdraw", OFFICE6]);
-    founder.json(&["route", "reject", router.name(), OFFICE]);
+    router.json(&["route", "remove", OFFICE]);
+    router.json(&["route", "remove", OFFICE6]);
+    founder.json(&["route", "remove", router.name(), OFFICE]);
     router.stop();
     router.remove_fence();
     is_left(
@@ -632,7 +632,7 @@ fn two_offices_with_the_same_subnet_are_both_reachable() {
             &format!("{own}:{port}"),
         ]);
         let resolved = wait_until("the printer's name is known", DEADLINE, || {
-            let done = member.hopmesh(&["resolve", printer.name()]);
+            let done = member.hopmesh(&["services", "resolve", printer.name()]);
             (done.code == Some(0)).then(|| {
                 serde_json::from_str::<Value>(&done.stdout).expect("the output must be JSON")
             })

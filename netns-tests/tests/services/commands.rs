@@ -24,7 +24,7 @@ fn three(lab: &Lab) -> [(Machine, Up); 3] {
 
 /// The instances in the JSON output of `resolve`; `None` if it fails.
 fn resolve(machine: &Machine, arguments: &[&str]) -> Option<Vec<Value>> {
-    let done = machine.hopmesh(&[&["resolve"], arguments].concat());
+    let done = machine.hopmesh(&[&["services", "resolve"], arguments].concat());
     let answer: Value = serde_json::from_str(&done.stdout).expect("JSON, whatever the end");
     (done.code == Some(0)).then(|| {
         answer["instances"]
@@ -97,7 +97,7 @@ fn told(watch: &Process, change: &str, node: &str, healthy: bool, patience: Dura
 fn a_published_service_is_found_on_all_machines() {
     let lab = Lab::new();
     let [(a, at_a), (b, at_b), (c, _)] = three(&lab);
-    let watch = c.launch(&[], &["watch", "web"], None);
+    let watch = c.launch(&[], &["services", "watch", "web"], None);
     let present = |text: &str| text.contains("\"present\"").then_some(());
     watch
         .wait_stdout(DEADLINE, present)
@@ -180,15 +180,19 @@ fn a_published_service_is_found_on_all_machines() {
         refusal.contains("mail belongs to c: "),
         "a delegated name must be refused to other nodes: {refusal}"
     );
-    let _ = c.json(&["unpublish", "mail"]);
+    let _ = c.json(&["services", "remove", "mail"]);
     let refusal = error_of(&c, &["publish", "web", "--port", "1"]);
     assert!(refusal.contains("web belongs to a: "), "{refusal}");
-    assert!(error_of(&c, &["resolve", "nothing"]).contains("no service is called nothing"));
-    let none = error_of(&c, &["resolve", "web", "--label", "zone=mars"]);
+    assert!(
+        error_of(&c, &["services", "resolve", "nothing"]).contains("no service is called nothing")
+    );
+    let none = error_of(&c, &["services", "resolve", "web", "--label", "zone=mars"]);
     assert!(none.contains("none of the 2 instances of web"), "{none}");
-    assert!(error_of(&c, &["unpublish", "web"]).contains("this machine does not publish web"));
+    assert!(
+        error_of(&c, &["services", "remove", "web"]).contains("this machine does not publish web")
+    );
 
-    assert_eq!(a.json(&["unpublish", "web"])["withdrawn"], 1);
+    assert_eq!(a.json(&["services", "remove", "web"])["withdrawn"], 1);
     told(&watch, "removed", "a", true, DEADLINE);
     let [left] = &await_instances(&c, &["web"], 1, DEADLINE)[..] else {
         unreachable!()
@@ -203,7 +207,7 @@ fn a_published_service_is_found_on_all_machines() {
 fn an_instance_leaves_dns_while_its_health_check_fails() {
     let lab = Lab::new();
     let [(a, _), (b, _), (c, _)] = three(&lab);
-    let watch = c.launch(&[], &["watch"], None);
+    let watch = c.launch(&[], &["services", "watch"], None);
     let _ = b.json(&["publish", "plain", "--port", "9", "--health", "none"]);
     let server = serve(&a, "8080");
     let _ = a.json(&["publish", "web", "--port", "8080", "--health", "http:/"]);
@@ -222,7 +226,7 @@ fn an_instance_leaves_dns_while_its_health_check_fails() {
         server.stderr()
     );
     wait_until("a 404 makes the instance unhealthy", DEADLINE, || {
-        error_of(&b, &["resolve", "lost"])
+        error_of(&b, &["services", "resolve", "lost"])
             .contains("lost has no healthy instance")
             .then_some(())
     });
@@ -266,7 +270,7 @@ fn services_expire_after_a_crash_and_survive_a_restart() {
         killed.elapsed()
     );
     assert!(
-        error_of(&b, &["resolve", "web"]).contains("web has no instances"),
+        error_of(&b, &["services", "resolve", "web"]).contains("web has no instances"),
         "the name must still exist"
     );
 
@@ -332,7 +336,7 @@ fn services_in_the_configuration_are_published_until_removed() {
             .filter(|found| found["port"] == 10)
             .map(|_| ())
     });
-    let gone = a.json(&["unpublish", "run-time"]);
+    let gone = a.json(&["services", "remove", "run-time"]);
     assert_eq!(
         (&gone["withdrawn"], &gone["is_configured"]),
         (&1.into(), &true.into())

@@ -65,7 +65,7 @@ fn records_and_name_servers_apply_until_the_owner_refuses_them() {
     admin.up();
     let [etc, pihole_etc] = [&laptop, &pihole].map(|machine| {
         let etc = OwnEtc::new(machine, &resolv_conf);
-        let join = ["join", &admin.invite(&[]), "--node-name", machine.name()];
+        let join = ["join", &admin.invite(&[]), "--machine-name", machine.name()];
         machine.adopt(machine.launch(&etc.wrap(), &join, None));
         etc
     });
@@ -181,7 +181,7 @@ fn short_names_of_admins_beat_local_names_and_overtake_a_fast_nxdomain() {
         .expect("dnsmasq must start");
     let local_server = router.underlay4().expect("the lab has IPv4");
     let etc = OwnEtc::new(&nas, &format!("search lan\nnameserver {local_server}\n"));
-    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--machine-name", "nas"], None));
     nas.json(&["dns", "add", "desktop", "A", "192.168.9.20"]);
     nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
     await_answer(&nas, &etc, "getent ahostsv4 printer", "192.168.9.21");
@@ -230,7 +230,7 @@ fn the_other_rules_apply_if_nft_rejects_those_for_musl() {
         .map(String::as_str)
         .chain(etc.wrap())
         .collect();
-    nas.adopt(nas.launch(&wrap, &["up", "--node-name", "nas"], None));
+    nas.adopt(nas.launch(&wrap, &["up", "--machine-name", "nas"], None));
     nas.json(&["dns", "add", "printer", "A", "192.168.9.21"]);
     await_answer(
         &nas,
@@ -255,7 +255,7 @@ fn a_killed_node_refuses_queries_so_that_programs_try_the_next_server_at_once() 
     let lab = Lab::new();
     let nas = lab.machine("nas");
     let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
-    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--machine-name", "nas"], None));
     wait_until("the node sets its rules", DEADLINE, || {
         nas.run(&["nft", "list", "ruleset"])
             .stdout
@@ -274,7 +274,7 @@ fn resolv_conf_keeps_its_selinux_label() {
     let etc = OwnEtc::new(&nas, "nameserver 192.0.2.53\n");
     let path = nas.folder().join("etc/resolv.conf");
     setxattr(&path, "security.selinux", LABEL, XattrFlags::empty()).unwrap();
-    nas.adopt(nas.launch(&etc.wrap(), &["up", "--node-name", "nas"], None));
+    nas.adopt(nas.launch(&etc.wrap(), &["up", "--machine-name", "nas"], None));
     wait_until("the node adds its lines", DEADLINE, || {
         etc.resolv_conf().contains("hopmesh").then_some(())
     });
@@ -288,7 +288,7 @@ fn an_open_network_gets_no_search_domain_and_no_entries() {
     let lab = Lab::new();
     let a = lab.machine("a");
     let etc = OwnEtc::new(&a, "nameserver 192.0.2.53\n");
-    a.adopt(a.launch(&etc.wrap(), &["up", "--open", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--open", "--machine-name", "a"], None));
     assert!(
         etc.resolv_conf().contains("nameserver 127.77.") && !etc.resolv_conf().contains("search")
     );

@@ -148,13 +148,13 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
             .contains("wiki.home.internal has no certificate yet")
     );
     assert_ne!(
-        b.hopmesh(&["resolve", "wiki"]).code,
+        b.hopmesh(&["services", "resolve", "wiki"]).code,
         Some(0),
         "it must be unhealthy without a certificate"
     );
     a.up();
     wait_until("wiki is healthy", 4 * DEADLINE, || {
-        (c.hopmesh(&["resolve", "wiki"]).code == Some(0)).then_some(())
+        (c.hopmesh(&["services", "resolve", "wiki"]).code == Some(0)).then_some(())
     });
     assert!(
         desktop
@@ -171,7 +171,7 @@ fn a_service_gets_https_and_no_client_can_forge_its_caller() {
     c.await_ping(server.v4.into(), DEADLINE);
     let stream = desktop.start(&["curl", "-sSN", &format!("{APP}/stream")]);
     await_output(&stream, "first event");
-    b.json(&["unpublish", "app"]);
+    b.json(&["services", "remove", "app"]);
     assert_ne!(
         stream.done(DEADLINE).code,
         Some(0),

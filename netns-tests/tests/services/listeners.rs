@@ -236,7 +236,7 @@ fn another_user_gets_no_client_while_the_server_is_down() {
 
     let new_server = thief(&a, "");
     for name in ["app", "to"] {
-        a.json(&["unpublish", name]);
+        a.json(&["services", "remove", name]);
     }
     a.json(&["publish", "app", "--port", "3000"]);
     wait_until("the new server gets clients", DEADLINE, || {
@@ -373,7 +373,7 @@ fn a_target_is_protected_at_any_address_or_name_of_this_machine() {
         send_secret(&b, up.v4.into(), 80);
         await_health(&a, "to", false);
         assert!(!thief.stdout().contains("PROXY"), "at {host}");
-        a.json(&["unpublish", "to"]);
+        a.json(&["services", "remove", "to"]);
     }
 }
 
@@ -436,7 +436,7 @@ fn another_user_can_neither_send_a_proxy_header_nor_pass_for_a_proxied_caller() 
 fn without_nftables_status_explains_why_a_loopback_server_is_not_proxied() {
     let lab = Lab::new();
     let a = lab.machine("a");
-    a.adopt(a.launch(&without_nftables(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&without_nftables(), &["up", "--machine-name", "a"], None));
     let _server = a.enter(|| TcpListener::bind("127.0.0.1:3000")).unwrap();
     let reply = a.json(&["publish", "app", "--port", "3000"]);
     assert!(

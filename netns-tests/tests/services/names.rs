@@ -57,7 +57,7 @@ fn machines_and_services_have_names() {
         service.iter().any(|line| line.contains(" 8080 ")),
         "{service:?}"
     );
-    let _ = b.json(&["unpublish", "web"]);
+    let _ = b.json(&["services", "remove", "web"]);
     wait_until("web is withdrawn", DEADLINE, || {
         dig(&a, &own, "web.home.internal", "A")
             .is_empty()
@@ -92,7 +92,7 @@ fn the_hosts_resolver_is_configured_and_restored() {
     let wrap = etc.wrap();
     let resolv = || etc.resolv_conf();
 
-    a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&wrap, &["up", "--machine-name", "a"], None));
     assert!(resolv().contains("nameserver 127.77."), "{}", resolv());
     assert!(
         resolv().ends_with(BEFORE),
@@ -110,7 +110,7 @@ fn the_hosts_resolver_is_configured_and_restored() {
     a.stop();
     assert_eq!(resolv(), BEFORE);
 
-    a.adopt(a.launch(&wrap, &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&wrap, &["up", "--machine-name", "a"], None));
     a.kill();
     assert_ne!(
         resolv(),
@@ -130,7 +130,7 @@ fn any_program_can_reserve_a_name_for_the_hosts_of_its_replicas() {
             .hopmesh(&["publish", name, "--port", "80", "--health", "none"])
             .code
             == Some(0);
-        let _withdrawn = machine.hopmesh(&["unpublish", name]);
+        let _withdrawn = machine.hopmesh(&["services", "remove", name]);
         is_published
     };
     let put = |machine: &Machine, record: &str, value: &str| {

@@ -95,7 +95,7 @@ fn at(up: &Up, port: u16) -> [SocketAddr; 2] {
 }
 
 fn resolved(machine: &Machine, name: &str) -> Option<Value> {
-    let done = machine.hopmesh(&["resolve", name]);
+    let done = machine.hopmesh(&["services", "resolve", name]);
     (done.code == Some(0)).then(|| serde_json::from_str(&done.stdout).expect("JSON"))
 }
 
@@ -238,7 +238,7 @@ fn a_proxied_printer_has_a_name_that_only_members_can_use() {
     assert_eq!(error.kind(), ErrorKind::WouldBlock);
     open.set_read_timeout(Some(DEADLINE))
         .expect("the timeout is not zero");
-    let _ = a.json(&["unpublish", "printer"]);
+    let _ = a.json(&["services", "remove", "printer"]);
     let error = open
         .read(&mut [0])
         .expect_err("the connection must be closed");

@@ -150,7 +150,12 @@ fn a_rolling_restart_is_not_noticed_once_it_is_detected() {
     let machine = lab.machine("client");
     let etc = OwnEtc::new(&machine, "nameserver 192.0.2.53\n");
     let wrap = etc.wrap();
-    let join = ["join", &servers[0].0.invite(&[]), "--node-name", "client"];
+    let join = [
+        "join",
+        &servers[0].0.invite(&[]),
+        "--machine-name",
+        "client",
+    ];
     let own = machine
         .adopt(machine.launch(&wrap, &join, None))
         .v4

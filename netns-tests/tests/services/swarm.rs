@@ -38,12 +38,12 @@ fn a_swarm_reports_instances_that_come_fall_silent_and_go() {
         "--allow-publisher",
         "any",
     ]);
-    let swarm = b.launch(&[], &["swarm", "chess"], None);
+    let swarm = b.launch(&[], &["services", "watch", "chess", "--rtt"], None);
     for machine in [&b, &c] {
         // A machine that does not know the name yet would claim it for itself.
         let resolve = || {
             machine
-                .hopmesh(&["resolve", "chess"])
+                .hopmesh(&["services", "resolve", "chess"])
                 .code
                 .filter(|code| *code == 0)
         };
@@ -67,6 +67,6 @@ fn a_swarm_reports_instances_that_come_fall_silent_and_go() {
     await_line(&swarm, "c", |line| {
         line["change"] == "changed" && line["instance"]["rtt_ms"].is_null()
     });
-    let _ = b.json(&["unpublish", "chess"]);
+    let _ = b.json(&["services", "remove", "chess"]);
     await_line(&swarm, "b", |line| line["change"] == "removed");
 }

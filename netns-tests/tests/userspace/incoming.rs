@@ -64,7 +64,7 @@ fn curl(from: &Machine, address: IpAddr, port: u16) -> String {
 
 fn await_healthy(on: &Machine, name: &str) {
     wait_until(&format!("{name} is healthy"), DEADLINE, || {
-        (on.hopmesh(&["resolve", name]).code == Some(0)).then_some(())
+        (on.hopmesh(&["services", "resolve", name]).code == Some(0)).then_some(())
     });
 }
 
@@ -158,7 +158,7 @@ fn only_published_ports_of_a_userspace_node_are_open() {
         assert_eq!(u.json(&["whois", &source.to_string()])["node"], "a");
     }
 
-    u.json(&["unpublish", "web"]);
+    u.json(&["services", "remove", "web"]);
     wait_until("the port is closed", DEADLINE, || {
         connect(&a, (joined.v4, 80)).err()
     });

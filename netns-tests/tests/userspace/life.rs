@@ -40,7 +40,7 @@ fn a_node_in_userspace_joins_beside_a_member_with_a_tun_device() {
     a.up();
     let (joined, _node) = a.run_node_in(
         "home",
-        &["join", &a.invite(&[]), "--userspace", "--node-name", "b"],
+        &["join", &a.invite(&[]), "--userspace", "--machine-name", "b"],
     );
     a.await_ping(joined.v4.into(), DEADLINE);
 }
@@ -61,7 +61,7 @@ fn a_node_in_userspace_uses_the_subnets_that_the_machines_own_node_has_routes_to
             "join",
             &router.invite(&[]),
             "--userspace",
-            "--node-name",
+            "--machine-name",
             "u",
         ],
     );

@@ -470,7 +470,7 @@ fn an_exit_carries_the_proxys_connections_and_names() {
         &record,
     ]);
     let etc = OwnEtc::new(&a, "nameserver 127.0.0.1\n");
-    a.adopt(a.launch(&etc.wrap(), &["up", "--node-name", "a"], None));
+    a.adopt(a.launch(&etc.wrap(), &["up", "--machine-name", "a"], None));
     a.json(&["exit", "offer"]);
     b.join_userspace(&a.invite(&[]));
     expect(&b, as_nobody(), ("socks", &target), Some(of_b.clone()));

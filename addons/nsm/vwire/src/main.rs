@@ -41,7 +41,6 @@ enum Command {
     /// Show this machine's wires and the network's services
     List,
     /// Remove wires or offers of this machine, including permanent ones
-    #[command(alias = "close")]
     Remove {
         /// The ID of a wire, an interface, the name of an endpoint, or a service
         name: String,

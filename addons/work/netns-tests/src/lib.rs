@@ -109,7 +109,7 @@ impl Work {
                     )
                 }
             };
-            machine.shell(&format!("hopmesh {command} --node-name $(hostname)"));
+            machine.shell(&format!("hopmesh {command} --machine-name $(hostname)"));
             // Later machines get the policy with their credentials.
             match admin {
                 _ if index > 0 => {}

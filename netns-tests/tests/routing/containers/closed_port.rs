@@ -45,7 +45,7 @@ fn a_container_behind_https_is_closed_on_its_other_ways_too() {
     host.stop();
     await_open(&ways[3..]);
     host.up();
-    host.json(&["unpublish", "app"]);
+    host.json(&["services", "remove", "app"]);
     await_open(&ways);
 }
 

@@ -49,7 +49,7 @@ fn split() -> Split {
         .ok();
 
     let invite = ground.exits[0].invite(&[]);
-    let words = ["join", &invite, "--node-name", "u"];
+    let words = ["join", &invite, "--machine-name", "u"];
     let own = ground
         .user
         .adopt(ground.user.launch(&ground.etc.wrap(), &words, None))

@@ -101,7 +101,7 @@ fn only_the_proxy_root_and_its_own_user_reach_an_application_behind_https() {
     server.json(&[&plain[..], &["--keep-port-open"]].concat());
     assert_eq!(publish(&server, mesh, ""), (false, true));
     assert_eq!(open(), all);
-    server.json(&["unpublish", "plain"]);
+    server.json(&["services", "remove", "plain"]);
 
     assert_eq!(publish(&server, mesh, " --keep-port-open"), (false, true));
     assert_eq!(open(), all);
@@ -146,7 +146,7 @@ fn a_port_that_the_firewall_forwards_to_a_container_is_closed_too() {
 
     patiently(&server, "publish app --port 8080 --https");
     assert_eq!(open(), [false; 2]);
-    server.json(&["unpublish", "app"]);
+    server.json(&["services", "remove", "app"]);
     assert_eq!(open(), [true; 2]);
 }
 
@@ -168,7 +168,7 @@ fn the_same_port_at_another_address_stays_open_only_for_another_users_server() {
 fn without_a_firewall_an_application_gets_identity_headers_only_on_request() {
     let lab = Lab::new();
     let server = lab.machine("a");
-    let up = server.adopt(server.launch(&without_nftables(), &["up", "--node-name", "a"], None));
+    let up = server.adopt(server.launch(&without_nftables(), &["up", "--machine-name", "a"], None));
     let _application = start_application(&server);
     let mesh = up.v4.into();
     assert_eq!(publish(&server, mesh, ""), (false, true));

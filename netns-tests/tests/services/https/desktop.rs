@@ -79,7 +79,7 @@ impl<'m> Desktop<'m> {
 
     /// Starts a node that sees these stores.
     pub(super) fn up(&self) -> Up {
-        let words = ["up", "--node-name", self.machine.name()];
+        let words = ["up", "--machine-name", self.machine.name()];
         self.machine
             .adopt(self.machine.launch(&self.wrap(), &words, None))
     }

@@ -15,7 +15,7 @@ fn the_hub_is_installed_runs_and_is_purged() {
     ada.shell(
         "mkdir -p /etc/hopmesh && echo HOPMESH_HUB_WEBSOCKET_PORT=8099 > /etc/hopmesh/hub-home.env",
     );
-    ada.shell("hopmesh up --node-name ada && systemctl stop hopmesh@home");
+    ada.shell("hopmesh up --machine-name ada && systemctl stop hopmesh@home");
     let before = snapshot(&ada);
     ada.shell("systemctl start hopmesh@home");
     install(&ada, "hopmesh-hub.deb");

@@ -79,7 +79,7 @@ fn a_user_keeps_its_identity_and_limits_in_another_network() {
     std::fs::write(&policy, format!("default = 'deny'\n{rules}\n{user}\n")).unwrap();
     a.json(&["policy", "set", policy.to_str().unwrap()]);
     let _home = Nsm::start(&a);
-    let _office = a.run_node_in("office", &["up", "--node-name", "a"]);
+    let _office = a.run_node_in("office", &["up", "--machine-name", "a"]);
     let programs = [
         a.launch_in("office", &["wire-helper"]),
         a.launch_in("office", &["nsm", "run"]),

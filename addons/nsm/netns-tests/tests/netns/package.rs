@@ -37,10 +37,10 @@ fn the_readmes_example_works_and_rego_decides_about_its_wire() {
             install(machine, &format!("{package}.deb"));
         }
     }
-    nas.shell("hopmesh up --node-name nas");
+    nas.shell("hopmesh up --machine-name nas");
     let invite: Value = nas.shell("hopmesh invite --json").parse().unwrap();
     let invite = &invite["invite"];
-    laptop.shell(&format!("hopmesh join {invite} --node-name laptop"));
+    laptop.shell(&format!("hopmesh join {invite} --machine-name laptop"));
 
     follow_the_first_example(&nas, "nas");
     follow_the_first_example(&laptop, "laptop");
@@ -62,7 +62,7 @@ fn follow_the_first_example(machine: &Booted, name: &str) {
 /// Checks that the packaged nodes evaluate Rego within their units' sandbox, also after an upgrade.
 fn grant_the_wire_in_rego(nas: &Booted, laptop: &Booted) {
     let connect = "hopmesh wire connect db --netns test";
-    laptop.shell("hopmesh wire close db");
+    laptop.shell("hopmesh wire remove db");
     for (name, text) in [("db.rego", GRANTS), ("access.toml", r#"default = "deny""#)] {
         nas.shell(&format!(
             "echo '{text}' >/root/{name} && hopmesh policy set /root/{name}"
@@ -298,7 +298,7 @@ fn make_permanent(ada: &Booted) {
         ),
         (&format!("{nobody} {connect}"), "use sudo"),
         (
-            &format!("{nobody} hopmesh wire close {id}"),
+            &format!("{nobody} hopmesh wire remove {id}"),
             "close it with sudo",
         ),
     ] {
@@ -375,7 +375,7 @@ fn reboot_and_close(ada: &mut Booted) {
     ada.shell("ip netns exec app bash -c 'exec <>/dev/tcp/172.20.0.1/7'");
     assert_eq!(list(ada)["services"][1]["labels"]["k"], LABEL);
     print!("{}", ada.shell("hopmesh wire list"));
-    ada.shell("hopmesh wire close db");
+    ada.shell("hopmesh wire remove db");
     assert_eq!(states(ada), ["up"]);
     let files = ada.shell(
         "find /etc/systemd /var/lib/hopmesh-wire -name 'hopmesh-wire@*' -o -name '*.addresses'",
@@ -407,14 +407,14 @@ fn fail_to_take_over(ada: &Booted) {
             .clone()
     });
     let folder = "/run/systemd/system/hopmesh-wire@.service.d";
-    ada.shell(&format!("hopmesh wire close {first} && mkdir {folder}"));
+    ada.shell(&format!("hopmesh wire remove {first} && mkdir {folder}"));
     ada.shell(&format!(
         "printf '[Service]\\nExecStartPre=false\\n' >{folder}/fail.conf"
     ));
     let error = refusal(ada, &format!("{connect} --permanent >&2"));
     assert!(error.contains("the running wire has ended"), "{error}");
     ada.shell(&format!(
-        "rm -r {folder} && systemctl daemon-reload && hopmesh wire close {second}"
+        "rm -r {folder} && systemctl daemon-reload && hopmesh wire remove {second}"
     ));
 }
 
@@ -437,6 +437,6 @@ fn use_the_hosts_namespace(ada: &Booted) {
     let error = refusal(ada, "hopmesh wire connect db --host --permanent");
     assert!(error.contains("already permanent"), "{error}");
     ada.shell(
-        "bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire close out && hopmesh wire close db",
+        "bash -c 'exec <>/dev/tcp/172.20.0.1/7' && hopmesh wire remove out && hopmesh wire remove db",
     );
 }

@@ -183,7 +183,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
         watch.stdout().matches("closed").count() == 3
     });
     assert!(
-        b.hopmesh(&words("wire close db0"))
+        b.hopmesh(&words("wire remove db0"))
             .stderr
             .contains("hopmesh wire list")
     );

@@ -84,7 +84,7 @@ fn a_second_claimant_is_a_separate_entry_with_a_warning() {
     assert!(open(&reader, &nodes, &both[0]).contains("another key"));
 
     // Neither a visit to the claimant nor the end of the original share transfers the title.
-    far.json(&["share", "stop", "web"]);
+    far.json(&["share", "remove", "web"]);
     wait_until("the entry is withdrawn", DEADLINE, || {
         (list(&reader, &nodes).len() == 1).then_some(())
     });
@@ -116,7 +116,7 @@ fn libtorrent_alone_holds_an_entry_that_leads_to_a_network_and_to_more_nodes() {
     let dht = internet.mainline();
     let nodes = dht.entries(Implementation::Libtorrent);
     let [owner, reader] = ["owner", "reader"].map(|name| internet.public(name));
-    let founder = owner.run_node(&["up", "--open", "--node-name", "owner"]);
+    let founder = owner.run_node(&["up", "--open", "--machine-name", "owner"]);
     let network = owner.json(&["network", "link"]);
     let agent = Share::start(&owner, &nodes, &[]);
     let _link = agent.create(&[&PUBLIC[..], &["--join", text(&network, "link")]].concat());
@@ -192,7 +192,7 @@ fn liars_can_neither_alter_nor_revive_an_entry() {
         list(&reader, &nodes).pop()
     });
     assert_eq!(original["title"], TITLE);
-    owner.json(&["share", "stop", "web"]);
+    owner.json(&["share", "remove", "web"]);
     wait_until("the entry is withdrawn", DEADLINE, || {
         list(&reader, &nodes).is_empty().then_some(())
     });

@@ -72,7 +72,7 @@ fn a_visitor_cannot_use_up_the_files_of_the_agent() {
     let held: Vec<_> = (0..64).map_while(connect).collect();
     assert!(!held.is_empty());
     visitor.must_echo();
-    owner.json(&["share", "stop", "web"]);
+    owner.json(&["share", "remove", "web"]);
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_udp_visitor_cannot_use_up_the_files_of_the_agent() {
     for socket in [&held[0], &held[0], &client(&friend, visitor.address)] {
         socket.recv(&mut [0]).expect("the service must answer");
     }
-    owner.json(&["share", "stop", "game"]);
+    owner.json(&["share", "remove", "game"]);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_stopped_link_no_longer_locates_the_owner() {
         answer[80..84].to_vec()
     };
     assert_eq!(locate(), home.wan4().octets());
-    owner.json(&["share", "stop", "web"]);
+    owner.json(&["share", "remove", "web"]);
     assert_eq!(locate(), [0; 4]);
     let late = Visitor::launch(&friend, &link, &[]).done(DEADLINE);
     assert!(late.stderr.contains("stopped sharing"), "{late:?}");

@@ -251,7 +251,7 @@ fn a_member_without_a_trusted_certificate_gets_no_link() {
     owner.trust(&vps);
     // A revocation list that cannot be reached does not prevent a link.
     owner.url(&named);
-    laptop.json(&["share", "stop", "web"]);
+    laptop.json(&["share", "remove", "web"]);
     let _ = gateway.install(DOMAIN, 0).ok();
 
     // The gateway of a link proves its certificate on each connection. Without that, it does not

@@ -56,7 +56,7 @@ fn stop_ends_live_connections_and_the_owner_sees_the_visitors() {
         "{visit}"
     );
 
-    owner.json(&["share", "stop", "web"]);
+    owner.json(&["share", "remove", "web"]);
     let start = Instant::now();
     await_reset(stream);
     eprintln!("stop took {:?}", start.elapsed());
@@ -187,7 +187,7 @@ fn mistakes_are_explained() {
         owner.hopmesh(&["share", "3000"]),
         "hopmesh share app --port 3000",
     );
-    assert_fails(owner.hopmesh(&["share", "stop", "nothing"]), "not shared");
+    assert_fails(owner.hopmesh(&["share", "remove", "nothing"]), "not shared");
 
     let [folder, state] =
         [hopmesh().with_file_name(""), owner.state_dir()].map(|path| path.display().to_string());
@@ -232,7 +232,7 @@ fn a_visitor_that_scans_finds_nothing_but_the_service() {
         },
     );
     wait_until("the new node has claimed its name", DEADLINE, || {
-        (owner.hopmesh(&["resolve", "photographs"]).code == Some(0)).then_some(())
+        (owner.hopmesh(&["services", "resolve", "photographs"]).code == Some(0)).then_some(())
     });
     let link = agent.create(&["photographs"]);
     let capture = friend.capture("udp");

@@ -105,7 +105,7 @@ fn the_dht_connects_two_homes_without_a_public_member() {
         Visitor::open(&friend, &link, &[]).must_echo();
         eprintln!("{kind:?} took {:?}", start.elapsed());
 
-        owner.json(&["share", "stop", "web"]);
+        owner.json(&["share", "remove", "web"]);
         let late = Visitor::launch(&friend, &link, &[]).done(DEADLINE);
         assert!(late.stderr.contains("stopped sharing"), "{late:?}");
         if kind == NatKind::PortRestricted {

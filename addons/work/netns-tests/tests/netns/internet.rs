@@ -337,7 +337,7 @@ impl World<'_> {
         self.nothing_leaves("closed");
 
         self.host.shell(
-            r#"set -e; hopmesh exit withdraw; hopmesh work offer --memory 1G --cpus 2 --internet; systemctl stop hopmesh-work@home
+            r#"set -e; hopmesh exit remove; hopmesh work offer --memory 1G --cpus 2 --internet; systemctl stop hopmesh-work@home
             sed -i 's/,"internet":"direct"//' /var/lib/hopmesh-work/home/settings.json; systemctl start hopmesh-work@home"#,
         );
         let runs = || {
@@ -360,7 +360,7 @@ impl World<'_> {
             (self.host.run(&select).code == Some(0)).then_some(())
         });
         self.await_internet();
-        exit.json(&["exit", "withdraw"]);
+        exit.json(&["exit", "remove"]);
         let is_withdrawn = || {
             self.host
                 .run(&["hopmesh", "status"])

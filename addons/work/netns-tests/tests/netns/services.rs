@@ -247,7 +247,7 @@ fn a_refused_name_is_published_when_its_reservation_allows_it(a: &Booted, b: &Bo
     a.shell(&format!(
         "hopmesh record put {record} '{without_workloads}'"
     ));
-    let publish = "hopmesh publish late --port 80 --health none && hopmesh unpublish late";
+    let publish = "hopmesh publish late --port 80 --health none && hopmesh services remove late";
     prints(b, publish, "may not host");
 
     let spec = json!({"selector": only_pod(0), "ports": [{"port": 8080}]});
@@ -255,7 +255,7 @@ fn a_refused_name_is_published_when_its_reservation_allows_it(a: &Booted, b: &Bo
     let log = "journalctl --unit hopmesh-work@home";
     prints(b, log, "cannot publish the service late yet");
 
-    a.shell(&format!("hopmesh record delete {record}"));
+    a.shell(&format!("hopmesh record remove {record}"));
     let request = format!("{CURL} late.home.internal:8080");
     prints(a, &request, "from store-0");
 }

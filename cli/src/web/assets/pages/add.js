@@ -141,7 +141,6 @@ function Instructions({ invite, summary, onDone }) {
   useEffect(() => (state === "open" ? undefined : onDone), [state === "open"]);
   const choice = (name) =>
     html`<button aria-pressed=${name === system} onClick=${() => setSystem(name)}>${name}</button>`;
-  const older = invite.older_machines;
   return html`
     <${Card} title="On the new machine" lead="Invite ${shortId(invite.id)}" takesFocus actions=${html`<button onClick=${onDone}>Create another invite</button>`}>
       ${
@@ -156,7 +155,6 @@ function Instructions({ invite, summary, onDone }) {
           </li>
         </ol>`
       }
-      ${older.length > 0 && html`<${Notice} tone="warning" text="The new machine cannot reach ${abridged(older)}: upgrade Hopmesh there." />`}
       <div class="stack" role="status">
         ${
           used > 0 &&

@@ -3,7 +3,7 @@
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
 import { act, useQuery } from "../server.js";
-import { abridged, words } from "../text.js";
+import { words } from "../text.js";
 import { ask } from "../ui/dialog.js";
 import { Badges, Card, Copy, Facts, Loaded, Message, Notice, Page, State } from "../ui/elements.js";
 import { Field, optionsOf } from "../ui/form.js";
@@ -23,11 +23,7 @@ export function Dns() {
     Domain: html`<${Copy} text=${domain} />`,
     "This machine": (status.dns?.host_resolver ?? "runs no DNS server").split("; ").map(line),
   };
-  const lists = ({ entries, ignored_by }) => html`
-    ${
-      ignored_by.length > 0 &&
-      html`<${Notice} tone="warning" text="An older Hopmesh on ${abridged(ignored_by)} may ignore these entries: upgrade it." />`
-    }
+  const lists = ({ entries }) => html`
     <${Records} rows=${entries.filter(({ kind }) => kind !== "forward")} />
     <${NameServers} rows=${entries.filter(({ kind }) => kind === "forward")} />`;
   return html`

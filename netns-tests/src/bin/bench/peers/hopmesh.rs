@@ -37,7 +37,12 @@ pub(crate) fn mesh(servers: &[Machine], machines: [&Machine; 2]) -> Mesh {
 
     let members = machines.map(|machine| {
         machine.configure(OFFLINE);
-        let join = ["join", &founder.invite(&[]), "--node-name", machine.name()];
+        let join = [
+            "join",
+            &founder.invite(&[]),
+            "--machine-name",
+            machine.name(),
+        ];
         let daemon = machine.launch(&CLEAN, &join, None);
         let up = daemon.wait_stdout(DEADLINE, |text| text.lines().find_map(Up::parse));
         let up = up.unwrap_or_else(|| panic!("cannot join: {}", daemon.stderr()));
@@ -50,6 +55,6 @@ pub(crate) fn mesh(servers: &[Machine], machines: [&Machine; 2]) -> Mesh {
 /// mapping and DHT.
 pub(crate) fn node(machine: &Machine, besides: &str, words: &[&str]) -> Up {
     machine.configure(&format!("{OFFLINE}{besides}"));
-    let words = [words, &["--node-name", machine.name()]].concat();
+    let words = [words, &["--machine-name", machine.name()]].concat();
     machine.adopt(machine.launch(&CLEAN, &words, None))
 }

@@ -64,7 +64,7 @@ fn join(machines: &[Machine]) -> Vec<Ipv4Addr> {
     let mut addresses = vec![machines[0].up().v4];
     let invite = machines[0].invite(&["--reusable"]);
     for machine in &machines[1..] {
-        let words = ["join", &invite, "--node-name", machine.name()];
+        let words = ["join", &invite, "--machine-name", machine.name()];
         addresses.push(await_up(machine, machine.launch(&[], &words, None)).v4);
         eprintln!("{} has joined", machine.name());
     }

@@ -78,7 +78,7 @@ fn join(column: &mut Column, admin: &Machine, joiner: &Machine, network: Crowded
     let admin_wrote = written_bytes(admin.pid());
 
     let begun = Instant::now();
-    let words = ["join", &invite, "--node-name", joiner.name()];
+    let words = ["join", &invite, "--machine-name", joiner.name()];
     let daemon = joiner.launch(&[], &words, None);
     // The tunnel works before the command reports it, because that waits up to 2 s for all names.
     let script = format!(

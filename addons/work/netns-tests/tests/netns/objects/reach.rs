@@ -138,7 +138,7 @@ fn await_publishing(machine: &Machine, is_allowed: bool) {
     let what = format!("{} may publish: {is_allowed}", machine.name());
     wait_until(&what, PATIENCE, || {
         let reply = machine.hopmesh(&words("publish front --port 80 --health none"));
-        let _withdrawn = machine.hopmesh(&["unpublish", "front"]);
+        let _withdrawn = machine.hopmesh(&["services", "remove", "front"]);
         ((reply.code == Some(0)) == is_allowed).then_some(())
     });
 }
