@@ -12,7 +12,6 @@ use hopmesh::engine::CallError;
 use hopmesh::engine::{Driver, Pending};
 use overlay::{CommandError, Node};
 use platform::clock;
-use problem::Warning;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use wire::RecoveryKey;
@@ -130,16 +129,6 @@ impl ControlThread {
             Ok(done)
         })
         .await
-    }
-
-    /// Like [`ControlThread::change`], for a command that writes a decision. Also returns the
-    /// warnings about machines that would ignore it.
-    pub(crate) async fn decide<T: Send + 'static>(
-        &self,
-        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
-    ) -> Result<(T, Vec<Warning>), Status> {
-        self.change(|node, now| Ok((command(node, now)?, node.upgrade_warnings())))
-            .await
     }
 
     /// Waits a moment for the entries that this node has missed. The end of an admin makes those of

@@ -12,8 +12,9 @@ use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use wire::policy::{CompressedFiles, PolicyVersion};
-use wire::record::RemovedGuest;
-use wire::{Chain, ChunkId, Claims, Commitment, EntryId, KeyBinding, Name, NodeId, NoisePublicKey};
+use wire::{
+    Chain, ChunkId, Claims, Commitment, EntryId, GuestKey, KeyBinding, Name, NodeId, NoisePublicKey,
+};
 
 pub(crate) use self::kind::Kind;
 pub use self::user::{Account, AccountId, Device, UserChange};
@@ -356,6 +357,24 @@ impl Item {
     }
 }
 
+/// A guest that an admin has removed from the network.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct RemovedGuest {
+    /// The guest's name at that time, for people. The removal applies under any name.
+    #[n(0)]
+    pub name: Name,
+    /// The IPv6 mesh address of its host. Unlike the host's id, this stays the same when its keys
+    /// are replaced.
+    #[n(1)]
+    pub host: Ipv6Addr,
+    /// The guest's WireGuard public key.
+    #[n(2)]
+    pub key: GuestKey,
+    /// The guest's IPv4 mesh address, if it had one.
+    #[n(3)]
+    pub ipv4: Option<Ipv4Addr>,
+}
+
 /// A fact from the records of version 0.2. It lies before all entries.
 #[expect(clippy::large_enum_variant, reason = "most facts are machines")]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -372,7 +391,7 @@ pub enum Inherited {
     /// A version of the policy.
     #[n(3)]
     Policy(#[n(0)] PolicyVersion),
-    /// There is nothing more to inherit, and the records of version 0.2 no longer count.
+    /// There is nothing more to inherit.
     #[n(4)]
     Complete,
 }
@@ -440,7 +459,7 @@ pub enum Note {
         #[n(1)]
         name: Name,
     },
-    /// It ran version 0.2, and now follows the ledger.
+    /// It ran version 0.2, and the ledger has all that it knew then.
     #[n(4)]
     Upgraded,
     /// This many ephemeral machines have joined with an invite.

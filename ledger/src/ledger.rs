@@ -2,6 +2,7 @@
 
 mod doubt;
 mod holds;
+mod inheritance;
 mod queries;
 mod storing;
 mod users;
@@ -192,24 +193,6 @@ impl Ledger {
         let void = self.judge.void_removals.iter();
         let voided = void.filter(|entry| self.judge.applied.contains_key(entry));
         voided.map(|entry| self.graph().id(*entry)).collect()
-    }
-
-    /// Applies facts from version 0.2 as if the root key had signed them, in place of those from
-    /// the previous call. Returns whether they differ.
-    pub fn assume(&mut self, facts: Vec<Inherited>) -> bool {
-        if facts == self.assumed {
-            return false;
-        }
-        self.judge.assume(&self.assumed, &facts);
-        self.assumed = facts;
-        self.settle();
-        true
-    }
-
-    /// The facts of the last call of [`Ledger::assume`].
-    #[must_use]
-    pub fn assumed(&self) -> &[Inherited] {
-        &self.assumed
     }
 
     fn settle(&mut self) {

@@ -5,8 +5,8 @@ mod entry;
 mod exchange;
 mod graph;
 mod growth;
-mod import;
 mod ledger;
+mod legacy;
 pub mod limits;
 mod standing;
 mod stored;
@@ -14,12 +14,12 @@ mod verdict;
 
 pub use decision::{
     Account, AccountId, Admission, AuthorityTerms, Cause, Decision, Device, Inherited,
-    InheritedMachine, InheritedRole, Item, Keys, Note, Statement, UserChange,
+    InheritedMachine, InheritedRole, Item, Keys, Note, RemovedGuest, Statement, UserChange,
 };
 pub use entry::{Entry, EntryError};
 pub use exchange::Exchange;
-pub use import::Importer;
 pub use ledger::{Changes, Decided, FullVerdict, Ledger, Refusal, Scope, WriteError};
+pub use legacy::{Action, Details, Legacy, LegacyEvent, LegacyInvite};
 pub use standing::Standing;
 pub use stored::StoredLedger;
 pub use verdict::{

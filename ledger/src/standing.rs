@@ -1,6 +1,5 @@
 //! Whether a node is a member: by the ledger, or else by the credential that it shows.
 
-use wire::Revision;
 use wire::{Chain, NodeId};
 
 use crate::Decision;
@@ -16,8 +15,6 @@ pub enum Standing<'a> {
     Leased,
     /// It holds this invite. It is a provisional member if the invite has a use left for it.
     Pending(&'a Invite),
-    /// It holds an invite of version 0.2; see [`crate::Importer::admits`].
-    PendingInRecords,
     /// The entries that would make it a member may be on their way, or its revocation is held. It
     /// may exchange entries, but no packets.
     Undecided,
@@ -60,7 +57,7 @@ impl Ledger {
     /// undo a revocation, so its node must be heard.
     #[must_use]
     pub fn lacks_grant_of(&self, credential: &Chain) -> bool {
-        if !credential.is_of_root() || credential.revision() < Revision::NINTH {
+        if !credential.is_of_root() || !credential.needs_ledger() {
             return false;
         }
 
@@ -95,9 +92,9 @@ impl Ledger {
             return match invites.find(|it| it.maker == guarantor && it.terms().key == terms.key) {
                 Some(invite) if self.is_for_inactive_user(invite) => Standing::Refused,
                 Some(invite) => Standing::Pending(invite),
-                None if terms.needs_ledger() => Standing::Undecided,
-                None if self.verdict().is_upgraded => Standing::Refused,
-                None => Standing::PendingInRecords,
+                // The maker of an invite from before the ledger writes its entry at its conversion.
+                None if terms.needs_ledger() || !self.verdict().is_upgraded => Standing::Undecided,
+                None => Standing::Refused,
             };
         }
 
@@ -106,7 +103,7 @@ impl Ledger {
         }
 
         let Some(leased) = &claims.invite else {
-            // Only public members and those of version 0.2 have neither an invite nor an admission.
+            // Only public members and those from before the ledger have neither an invite nor an admission.
             return if claims.roles.needs_ledger {
                 Standing::Undecided
             } else {

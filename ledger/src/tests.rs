@@ -3,8 +3,8 @@
 mod damage;
 mod exchange;
 mod histories;
-mod import;
 mod invariants;
+mod legacy;
 mod long;
 mod places;
 mod rules;

@@ -33,8 +33,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
+use crate::RemovedGuest;
 use wire::policy::PolicyVersion;
-use wire::record::RemovedGuest;
 use wire::{ChunkId, Commitment, EntryId, GuestKey, Name, NodeId};
 
 use self::claims::Claimants;
@@ -76,7 +76,7 @@ pub struct Verdict {
     pub versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
     /// The terms of the CA, once the root key has changed them.
     pub authority: Option<AuthorityTerms>,
-    /// Whether the records of version 0.2 no longer count.
+    /// Whether there is nothing more to inherit.
     pub is_upgraded: bool,
 }
 

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ed25519_dalek::SigningKey;
+use ledger::RemovedGuest;
 use ledger::{
     Account, AccountId, Admission, AuthorityTerms, Cause, Decision, Device, Inherited,
     InheritedMachine, InheritedRole, Item, Keys, Note, Reason, Setback, Statement, UserChange,
 };
 use minicbor::bytes::ByteVec;
 use wire::policy::{CompressedFiles, PolicyVersion, VersionHeader};
-use wire::record::RemovedGuest;
 use wire::{
     ChunkId, Commitment, EntryId, GuestKey, KeyBinding, Name, NetworkId, NodeId, NoisePublicKey,
     cbor,

@@ -193,6 +193,7 @@ impl Pair {
                 | Output::Zone(_)
                 | Output::AppRecords(_)
                 | Output::Found { .. }
+                | Output::Proofs(_)
                 | Output::Event(_) => {}
             }
         }
@@ -280,6 +281,7 @@ fn node(identity: Identity, network: Network, suite: Suite, now: Instant) -> Nod
         published_services: vec![],
         leases: overlay::state::Leases::default(),
         last_seen: vec![],
+        legacy: <_>::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![suite],
         revisions: wire::Revisions::OURS,

@@ -245,13 +245,8 @@ pub const ENROLMENT_LIFE: Duration = Duration::from_secs(20);
 /// Members that an admin asks to relay enrolments for its invites. One of them is likely to be
 /// online.
 pub const ENROLMENT_RELAYING_MEMBERS_MAX: usize = 3;
-/// The admin repeats the request at this interval in case it was lost, and with every new session.
-pub const ENROLMENT_RELAY_INTERVAL: Duration = Duration::from_secs(180);
-/// Invites of one admin for which a member relays enrolments. The most recent ones are the ones in
-/// use.
-pub const ENROLMENT_RELAYED_PER_ADMIN_MAX: usize = 64;
-/// Invites of all admins for which a member relays enrolments.
-pub const ENROLMENT_RELAYED_MAX: usize = 256;
+/// An admin answers calls through the DHT for this many of its open invites, the latest ones.
+pub const CALLED_INVITES_MAX: usize = 64;
 /// Joiners whose enrolments a member relays at the same time. [`JOINERS_PER_INVITE_MAX`] limits
 /// those with one invite, so that a machine that keeps retrying does not block others.
 pub const JOINERS_MAX: usize = 128;
@@ -276,6 +271,9 @@ pub const INTERFACE_MTU_HOLD_TIME: Duration = Duration::from_secs(600);
 /// probes: other routine work sets no deadline, and is done at the first poll after it is due. The
 /// driver's own routine work follows it too, and health checks need it this often.
 pub const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Proofs of decisions from before the ledger that a node collects from one peer before it has them
+/// verified. That takes at most 300 kB, and some 50 ms.
+pub const PROOFS_PER_BATCH: usize = 256;
 
 /// An ephemeral member renews its lease at this age. Each renewal goes to every node, so it is as
 /// late as possible: the remaining two minutes suffice for probes to find a renewal that got lost.

@@ -1,7 +1,8 @@
 //! The ledger as a log: who changed what in the network, and when.
 //!
 //! The log depends only on the entries: neither on the order in which they arrived, nor on the node
-//! that reads them or its clock.
+//! that reads them or its clock. On a machine that is older than the ledger, it begins with the events
+//! that the machine knew then.
 
 mod decisions;
 mod policies;
@@ -9,9 +10,9 @@ mod verb;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::{Cause, Decided};
-use policy::History;
-pub use wire::record::Action;
+pub use ledger::Action;
+use ledger::{Cause, Decided, LegacyEvent};
+use policy::{Comparer, History};
 use wire::{EntryId, NodeId};
 
 use self::decisions::Reader;
@@ -33,8 +34,8 @@ pub struct LogEvent {
     pub actor: Option<Actor>,
     /// The action.
     pub action: Action,
-    /// Its entry.
-    pub entry: EntryId,
+    /// Its entry; `None` for an event from before the ledger.
+    pub entry: Option<EntryId>,
     /// Who has asked for it, by the word of the signer.
     pub asked_by: Option<Asker>,
     /// Whether the root key has signed it.
@@ -69,11 +70,44 @@ impl Log {
         let versions = History::new(members.ledger.verdict().versions.clone());
         let mut reader = Reader::new(members, &versions);
 
-        let mut log = Self::default();
+        let mut log = Self::before_ledger(members, &versions);
         for (decided, next) in history.clone().zip(successors(history)) {
             log.add(&decided, next, &mut reader);
         }
         log
+    }
+
+    fn before_ledger(members: &Members, versions: &History) -> Self {
+        let mut events = members.legacy().events.clone();
+        let mut inherited: Vec<_> = members.ledger.inherited_versions().collect();
+        inherited.sort_by_key(|version| version.header.number);
+
+        let mut comparer = Comparer::new(versions, &[]);
+        for version in inherited {
+            let actions = policies::actions(version.id, &mut comparer);
+            events.extend(actions.into_iter().map(|action| LegacyEvent {
+                unix_s: version.header.signed_s,
+                actor: Some(version.author),
+                action,
+            }));
+        }
+        events.sort_by_key(|event| event.unix_s);
+
+        let events = events.into_iter().map(|event| LogEvent {
+            unix_s: event.unix_s,
+            actor: event.actor.map(|node| Actor {
+                node,
+                name: members.name_of(&node).to_string(),
+            }),
+            action: event.action,
+            entry: None,
+            asked_by: None,
+            is_of_root: false,
+            is_void: false,
+        });
+        Self {
+            events: events.collect(),
+        }
     }
 
     /// The events of some entries, without a walk over the whole ledger. The policies in the others
@@ -109,7 +143,11 @@ impl Log {
 
     /// The name of an entry's signer, and what the entry says.
     pub(crate) fn describe(&self, entry: &EntryId) -> (String, String) {
-        let events: Vec<&LogEvent> = self.events.iter().filter(|it| it.entry == *entry).collect();
+        let events: Vec<&LogEvent> = self
+            .events
+            .iter()
+            .filter(|it| it.entry == Some(*entry))
+            .collect();
         let Some(actor) = events.first().and_then(|event| event.actor.as_ref()) else {
             return ("An admin".to_owned(), "took a decision".to_owned());
         };
@@ -192,7 +230,7 @@ fn event(decided: &Decided, action: Action, reader: &Reader<'_>) -> LogEvent {
         unix_s: entry.time_s(),
         actor: signer.map(actor),
         action,
-        entry: entry.id(),
+        entry: Some(entry.id()),
         asked_by,
         is_of_root,
         is_void: void.is_some(),

@@ -5,6 +5,7 @@
 mod founding;
 mod index;
 mod invites;
+mod legacy;
 mod open;
 mod places;
 mod provisional;
@@ -16,14 +17,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use ledger::{Changes, Importer, Item, Ledger, Machine, MachineState, Standing, StoredLedger};
-use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Revisions, Roles};
+use ledger::{Changes, Item, Ledger, Legacy, Machine, MachineState, Standing, StoredLedger};
+use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Roles};
 
 pub use self::founding::{found, found_open};
 pub(crate) use self::founding::{grant, scope_of, serial};
 use self::index::Index;
 pub(crate) use self::index::Property;
 pub(crate) use self::invites::{is_remembered, may_admit, seconds_left};
+use self::legacy::HeldLegacy;
 pub(crate) use self::open::has_lease_ended;
 pub(crate) use self::provisional::{Objection, PROVISIONAL_OFF};
 use crate::limits::{FULL_MESH_MAX, LARGE_NETWORK_MEMBERS, NEVER_S};
@@ -58,9 +60,9 @@ pub(crate) struct Members {
     pub(crate) network: Network,
     /// The network's name on the other members. This machine may use another one.
     pub(crate) common_name: Name,
-    /// Call [`Members::refresh`] after a change of this or the next field.
+    /// Call [`Members::refresh`] after a change of it.
     pub(crate) ledger: Ledger,
-    pub(crate) importer: Importer,
+    legacy: HeldLegacy,
     /// The credential that each node has shown.
     chains: BTreeMap<NodeId, Chain>,
     /// All nodes, except for the machines that have left or were revoked and have no credential here.
@@ -85,13 +87,13 @@ pub(crate) struct Members {
 
 /// Changes.
 impl Members {
-    pub(crate) fn new(network: Network, stored: &StoredLedger) -> Self {
+    pub(crate) fn new(network: Network, stored: &StoredLedger, legacy: Legacy) -> Self {
         let chain = network.chain.clone();
         let mut members = Self {
-            ledger: Ledger::restore(scope_of(&chain), stored),
+            ledger: network.restore_ledger(stored),
             common_name: network.name.clone(),
             network,
-            importer: Importer::default(),
+            legacy: HeldLegacy::new(legacy),
             chains: BTreeMap::new(),
             known: BTreeMap::new(),
             index: Index::default(),
@@ -103,6 +105,7 @@ impl Members {
             policy_names: BTreeSet::new(),
             allows_provisional: None,
         };
+        members.assume_facts();
         members.note_chain(chain);
         members.refresh();
 
@@ -115,10 +118,6 @@ impl Members {
     /// Adds a verified credential, unless we know a better one of its node.
     pub(crate) fn note_chain(&mut self, chain: Chain) {
         let node = chain.claims().node;
-        if !chain.claims().roles.has_lease() && !self.ledger.verdict().is_upgraded {
-            self.importer.note_credential(&chain);
-        }
-
         let known = self.chains.get(&node);
         if known.is_none_or(|known| self.outranks(&chain, known)) {
             self.chains.insert(node, chain);
@@ -338,14 +337,7 @@ impl Members {
             (Standing::Undecided | Standing::Suspended, _) => return Status::Undecided,
             (Standing::Member | Standing::Leased, _) => true,
             (Standing::Pending(_), Some(chain)) => self.objection(chain).is_none(),
-            (Standing::PendingInRecords, Some(chain)) => {
-                if !self.importer.admits(chain) {
-                    // The record of its admission may be on its way.
-                    return Status::Undecided;
-                }
-                self.objection(chain).is_none()
-            }
-            (Standing::Refused | Standing::Pending(_) | Standing::PendingInRecords, _) => false,
+            (Standing::Refused | Standing::Pending(_), _) => false,
         };
         if !is_member {
             Status::Refused
@@ -399,11 +391,6 @@ impl Members {
         } else {
             None
         }
-    }
-
-    /// Those of our revisions in which peers can read our credential.
-    pub(crate) fn usable(&self, supported: Revisions) -> Revisions {
-        supported.at_least(self.credential().revision())
     }
 
     pub(crate) fn id(&self) -> NetworkId {
@@ -578,12 +565,10 @@ impl Members {
         self.invited_count() + self.listed.len()
     }
 
-    /// Whether only lighthouses and admins hold the soft state of all members. Version 0.2 expects
-    /// every node to hold it, and an open network bounds it by listing few members.
+    /// Whether only lighthouses and admins hold the soft state of all members. An open network
+    /// bounds it by listing few members.
     pub(crate) fn is_large(&self) -> bool {
-        self.invited_count() > LARGE_NETWORK_MEMBERS
-            && self.ledger.verdict().is_upgraded
-            && !self.is_open()
+        self.invited_count() > LARGE_NETWORK_MEMBERS && !self.is_open()
     }
 
     /// Whether a credential makes its node a member although the ledger does not name it yet.

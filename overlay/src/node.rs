@@ -42,6 +42,7 @@ mod dependants;
 mod directory;
 mod ephemeral;
 mod invites;
+mod legacy;
 mod logins;
 mod membership;
 mod naming;
@@ -119,7 +120,7 @@ use crate::identity::Identity;
 use crate::random::Random;
 use crate::service::PublishedService;
 use crate::state::{Contact, IssuedInvite, LastSeen, Leases, Network};
-use crate::state::{StoredLedger, StoredRecords};
+use crate::state::{Legacy, StoredLedger, StoredRecords};
 use access::Access;
 use clock::Clock;
 use directory::Directory;
@@ -133,7 +134,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use wire::handshake::Suite;
-use wire::{Kind, Record, Revision, Revisions};
+use wire::{Record, Revisions};
 use zeroize::Zeroize;
 
 /// The initial state and the settings of a Node.
@@ -144,6 +145,8 @@ pub struct Params {
     pub network: Network,
     /// Its ledger.
     pub ledger: StoredLedger,
+    /// The decisions from before the ledger.
+    pub legacy: Legacy,
     /// Invites that it issued.
     pub invites: Vec<IssuedInvite>,
     /// Records that it held.
@@ -164,8 +167,8 @@ pub struct Params {
     pub rekey_after: Duration,
     /// Ciphers that are fast on this machine, best first.
     pub suites: Vec<Suite>,
-    /// Protocol revisions that the node speaks. Use [`Revisions::OURS`], except to imitate an
-    /// earlier or later version.
+    /// Protocol revisions that the node speaks. Use [`Revisions::OURS`], except to imitate
+    /// another version.
     pub revisions: Revisions,
     /// Settings for relaying circuits of other members.
     pub hop: HopParams,
@@ -229,7 +232,6 @@ impl Node {
         };
         let directory = Directory::new(
             &params.identity,
-            params.revisions.highest(),
             params.full_replication_max,
             params.app_records.clone(),
             &mut random,
@@ -239,7 +241,7 @@ impl Node {
         let membership = Membership::new(&params, &mut random, now);
         let files = StateFiles::new(&params, &membership.members().ledger);
         // The bytes are freed before anything else is built.
-        drop(params.ledger);
+        drop((params.ledger, params.legacy));
 
         let mut node = Self {
             clock: Clock::new(params.unix_s, now),
@@ -327,7 +329,7 @@ impl Node {
         self.run_access(now);
         self.access_mut().report_policy(now);
         self.start_open_network(now);
-        self.review_upgrade(now);
+        self.review_legacy(now);
 
         // The caller starts with the current state, but changes must still reach the disk.
         self.postpone_writes(now);
@@ -335,30 +337,17 @@ impl Node {
         self.naming.resend_routes();
     }
 
-    /// Applies the stored records. Those of version 0.2 come first, because they may say who the
-    /// members are.
-    fn restore_records(&mut self, mut records: Vec<Record>, now: Instant) {
-        // The member record of a provisional member is valid only with the records of its invite.
-        records.sort_by_key(|it| it.body().kind == Kind::Member && it.revision() > Revision::FIRST);
-        let (old, new) = records
-            .into_iter()
-            .partition(|it| it.revision() < Revision::NINTH);
-        let restore = |node: &mut Self, records: Vec<Record>| {
-            for record in records {
-                node.with_directory(
-                    |directory, context| directory.restore(&record, context, now),
-                    now,
-                );
-            }
-        };
-
-        restore(self, old);
-        self.with_membership(|membership, _| membership.end_restoring(), now);
+    fn restore_records(&mut self, records: Vec<Record>, now: Instant) {
         self.with_membership(
             |membership, context| membership.store_first_entries(context),
             now,
         );
-        restore(self, new);
+        for record in records {
+            self.with_directory(
+                |directory, context| directory.restore(&record, context, now),
+                now,
+            );
+        }
 
         // We have no member record of a machine that has never run.
         self.refresh_peers(now);

@@ -92,8 +92,6 @@ pub(crate) enum ConnectState {
 pub(crate) struct Connection {
     /// Whether there is a session and a path.
     pub(crate) is_connected: bool,
-    /// The protocol revision of the current session, even if that has no path.
-    pub(crate) revision: Option<Revision>,
     pub(crate) connect_state: ConnectState,
 }
 
@@ -149,7 +147,7 @@ pub(crate) struct Peer {
     /// When its address record made us send initiations at short intervals: two NATs open for each
     /// other only if both ends send at the same time.
     pub(crate) urgent_since: Option<Instant>,
-    /// A new path over TCP. One initiation is sent only there, because a responder of 0.2 answers
+    /// A new path over TCP. One initiation is sent only there, because a responder usually answers
     /// only the first copy, and a firewall may let a copy out over UDP but drop the response.
     pub(crate) untried_fallback: Option<Remote>,
     /// Whether the last initiation was sent only on a fallback.
@@ -172,8 +170,6 @@ pub(crate) struct Peer {
     pub(crate) refusal: Option<HandshakeRefusal>,
     /// The protocol revisions that it last advertised.
     pub(crate) revisions: Option<Revisions>,
-    /// Whether it cannot read our credential, so that we do not dial it.
-    pub(crate) is_too_old: bool,
     /// Whether the ledger refuses it, and it has a session only so that we can read the rest of its
     /// log. The router copies this from `Membership`, which sending cannot see.
     pub(crate) awaits_eviction: bool,
@@ -223,7 +219,6 @@ impl Peer {
             last_handshake: None,
             refusal: None,
             revisions: None,
-            is_too_old: false,
             awaits_eviction: false,
             clock: None,
             epoch: None,
@@ -279,24 +274,14 @@ impl Peer {
         self.revisions = Some(theirs);
     }
 
-    /// Stops our handshakes, because its revisions cannot read our credential. `None` resumes them.
-    pub(crate) fn set_too_old(&mut self, theirs: Option<Revisions>, now: Instant) {
-        self.is_too_old = theirs.is_some();
-        self.refusal = theirs.map(|_| HandshakeRefusal::Revision);
-        if !self.is_connected() {
-            self.revisions = theirs;
-            self.start_handshake(now);
-        }
-    }
-
     /// The protocol revision of the current session.
     pub(crate) fn revision(&self) -> Option<Revision> {
         self.sessions.current().map(|held| held.terms.revision)
     }
 
-    /// Whether the revision of the current session has ML-KEM.
-    pub(crate) fn supports_ml_kem(&self) -> bool {
-        self.revision() >= Some(Revision::THIRD)
+    /// Whether there is a current session, even one that cannot be used yet.
+    pub(crate) fn has_session(&self) -> bool {
+        self.sessions.current().is_some()
     }
 
     /// Whether it is connected, but its packets wait for a session with an ML-KEM secret.
@@ -318,25 +303,20 @@ impl Peer {
     }
 
     pub(crate) fn state(&self, now: Instant) -> PeerState {
-        if self.is_too_old && !self.is_connected() {
-            PeerState::Offline
-        } else {
-            self.connection().state(now)
-        }
+        self.connection().state(now)
     }
 
     /// The state of the connection, for other components.
     pub(crate) fn connection(&self) -> Connection {
         Connection {
             is_connected: self.is_connected(),
-            revision: self.revision(),
             connect_state: self.connect_state,
         }
     }
 
     /// Whether we need a session with it.
     pub(crate) fn is_wanted(&self, now: Instant) -> bool {
-        !self.is_too_old && (self.keep_reason.is_kept || self.keep_reason.is_used(now))
+        self.keep_reason.is_kept || self.keep_reason.is_used(now)
     }
 
     /// Whether nothing is under way with it, so that it could be forgotten.

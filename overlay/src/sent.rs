@@ -63,7 +63,7 @@ pub(crate) fn kind_of(message: &Message) -> &'static str {
         | Message::CircuitClosed { .. } => "circuit",
         Message::PunchRequest { .. } => "punch_request",
         Message::DialBack { .. } | Message::OtherPort { .. } => "dial_back",
-        Message::RelayEnrolment { .. } => "relay_enrolment",
+        Message::Legacy(_) => "legacy",
         Message::Enrolment { .. } => "enrolment",
         Message::View(_) => "view",
         Message::Epoch(_) => "epoch",

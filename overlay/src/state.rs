@@ -1,17 +1,17 @@
-//! State that survives a restart: thirteen files, each of which is one canonical CBOR value, except
+//! State that survives a restart: fourteen files, each of which is one canonical CBOR value, except
 //! that changes are appended to `ledger` and `records`.
 //!
 //! The caller writes the files and verifies their integrity, so this module only decodes complete
 //! contents. Keys and secrets are in `identity`, `network`, `invites` and `logins`. `services`, `guests` and
 //! `app-records` contain what the user and programs have published and added on this machine.
-//! `ledger` may contain decisions that no other node has. `records`, `contacts`, `leases`, `last-seen`
+//! `ledger` and `legacy` may contain decisions that no other node has. `records`, `contacts`, `leases`, `last-seen`
 //! and `certificates` can be received again from other nodes.
 
 mod lease;
 mod records;
 
 pub use lease::{Leases, decode_leases, encode_leases};
-pub use ledger::StoredLedger;
+pub use ledger::{Legacy, StoredLedger};
 pub(crate) use records::encode_record_changes;
 pub use records::{StoredRecords, decode_records, encode_records};
 pub use wire::enrolment::Contact;
@@ -19,7 +19,7 @@ pub use wire::enrolment::Contact;
 use crate::identity::Identity;
 use crate::secrets::{PreviousSecret, Secrets};
 use ed25519_dalek::{SIGNATURE_LENGTH, SigningKey};
-use ledger::Entry;
+use ledger::{Entry, Ledger};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -43,6 +43,8 @@ pub enum StateFile {
     Invites,
     /// The entries of the ledger, and this node's holds.
     Ledger,
+    /// The decisions from before the ledger.
+    Legacy,
     /// All records.
     Records,
     /// Addresses where peers were reached.
@@ -73,6 +75,7 @@ impl StateFile {
             Self::Network => "network",
             Self::Invites => "invites",
             Self::Ledger => "ledger",
+            Self::Legacy => "legacy",
             Self::Records => "records",
             Self::Contacts => "contacts",
             Self::Services => "services",
@@ -211,7 +214,7 @@ struct NetworkForm {
     /// `Some(true)` or `None`.
     #[n(7)]
     has_root_copy: Option<bool>,
-    /// Only version 0.2 has used this.
+    /// Unused. It stays because only the canonical form of a file is read.
     #[n(8)]
     replaces: Option<NodeId>,
     #[n(9)]
@@ -225,6 +228,12 @@ impl Network {
     #[must_use]
     pub fn id(&self) -> NetworkId {
         self.chain.claims().network
+    }
+
+    /// Judges its stored ledger.
+    #[must_use]
+    pub fn restore_ledger(&self, stored: &StoredLedger) -> Ledger {
+        Ledger::restore(crate::members::scope_of(&self.chain), stored)
     }
 
     /// Encodes [`StateFile::Network`].
@@ -332,10 +341,10 @@ pub struct IssuedInvite {
     /// The IPv4 mesh address that it assigns.
     #[n(5)]
     pub ipv4: Option<u32>,
-    /// The node that used it in version 0.2, if it is for one machine.
+    /// The node that used it before the ledger, if it is for one machine.
     #[n(6)]
     pub used_by: Option<NodeId>,
-    /// Only version 0.2 has used this.
+    /// Unused. It stays because only the canonical form of a file is read.
     #[n(7)]
     pub chain: Option<ByteVec>,
     /// The service names that it delegates, if any.
@@ -357,7 +366,7 @@ pub struct IssuedInvite {
     /// `Some(true)` if it was cancelled before it had an entry, or else `None`.
     #[n(13)]
     pub is_cancelled: Option<bool>,
-    /// Its entry in the ledger; `None` if version 0.2 has made it, and it has none yet.
+    /// Its entry in the ledger; `None` if it is from before the ledger, and has none yet.
     #[n(14)]
     pub entry: Option<wire::EntryId>,
     /// The user to whom its machines belong.

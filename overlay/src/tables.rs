@@ -163,8 +163,6 @@ pub struct PeerRow {
     pub(crate) shaped_paths: Vec<Remote>,
     /// When the shaper sends packets twice.
     pub(crate) copying: shaper::Copying,
-    /// Whether the peer's revision allows shaped frames of wires.
-    pub(crate) accepts_shaped_vwires: bool,
     /// Maximum length of packets to the peer.
     pub mtu: Mtu,
     /// Counters.

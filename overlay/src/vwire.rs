@@ -27,8 +27,6 @@ pub struct VwirePath {
     pub name: Name,
     /// Whether packets can be sent now.
     pub is_ready: bool,
-    /// Whether that node's protocol revision is too old for wires.
-    pub is_outdated: bool,
     /// `None` between two ends on this node.
     pub(crate) mtu: Option<u16>,
 }

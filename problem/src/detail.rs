@@ -60,8 +60,6 @@ pub enum CertificateError {
     NotOwn(String),
     /// No admin is connected.
     NoAdmin,
-    /// The connected admins have an earlier protocol revision.
-    OldAdmins,
     /// The admins have another zone.
     OtherZone,
     /// The admins cannot sign for a full year, or at all.

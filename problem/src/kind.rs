@@ -152,8 +152,6 @@ pub enum Problem {
     HardNats { machines: Vec<String> },
     /// The ML-KEM exchange with these machines fails, so they get no packets.
     PostQuantumBlocked { machines: Vec<String> },
-    /// These machines are too old for ML-KEM, so they get no packets.
-    PostQuantumUnsupported { machines: Vec<String> },
     /// The DHT does not answer, and no peer is connected.
     DhtSilentWhileAlone,
     /// This machine is cut off, and cannot open a stream over TCP either.

@@ -205,10 +205,6 @@ impl CertificateError {
                 "publish it first with `hopmesh publish`",
             ),
             Self::NoAdmin => ("no admin is online", "start an admin's machine"),
-            Self::OldAdmins => (
-                "the admins that are online are too old for HTTPS",
-                "upgrade Hopmesh there",
-            ),
             Self::OtherZone => (
                 "the admins use another `dns.suffix` than this machine",
                 "set the same one on all machines",

@@ -19,9 +19,6 @@ use crate::CertificateError;
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum Warning {
-    // Membership.
-    /// These machines run version 0.2, which does not enforce this change.
-    DecisionIgnored { machines: Vec<String> },
     /// An admin was removed while no peer was connected, so its latest decisions may be void.
     NotCaughtUp { admin: String },
     /// Peers know of a revocation of this machine that it has not received, so a recovery may not lift it.
@@ -109,12 +106,6 @@ impl fmt::Display for Warning {
     )]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // Membership.
-            Self::DecisionIgnored { machines } => write!(
-                f,
-                "the older Hopmesh on {} does not enforce this change: upgrade it",
-                machines.join(", ")
-            ),
             Self::NotCaughtUp { admin } => write!(
                 f,
                 "this machine has not caught up with a peer, so the decisions of {admin} that it \

@@ -297,11 +297,6 @@ impl Problem {
                 "If this lasts, something on the path drops UDP datagrams of 1,100 to 1,250 \
                  bytes, by mistake or to weaken the encryption. Check the firewalls, or use another network.",
             ),
-            Self::PostQuantumUnsupported { machines } => error(format!(
-                "No packets are sent to {}, whose version has no post-quantum key exchange.",
-                listed(machines)
-            ))
-            .remedy("Upgrade Hopmesh there."),
             Self::NoPeerAnswers { machines } => {
                 warning(format!("No other machine answers ({}).", listed(machines))).remedy(
                     "They may be asleep or switched off. If one is running, `hopmesh why MACHINE` \

@@ -1,13 +1,11 @@
 //! The records that two nodes exchange with each other.
 
-use wire::{Kind, NodeId, Record, Revision};
+use wire::{Kind, NodeId, Record};
 
 /// Selects the records that both ends of a session hold. All others are neither sent nor included
 /// in digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Audience {
-    /// The protocol revision of the session.
-    pub revision: Revision,
     /// Whether one of the two nodes is a public member of an open network.
     pub is_public: bool,
     /// The two nodes, if at least one of them is a leaf. They then exchange only their own soft state.
@@ -24,6 +22,12 @@ pub struct End {
 }
 
 impl Audience {
+    /// Two invited members that are not leaves.
+    pub const ALL: Self = Self {
+        is_public: false,
+        ends: None,
+    };
+
     /// Whether the two nodes exchange an owner's soft state of this kind. Leaves need no sightings.
     pub(crate) fn includes_soft_state(self, kind: Kind, owner: NodeId) -> bool {
         let goes =
@@ -35,23 +39,12 @@ impl Audience {
     /// whether they need it.
     #[must_use]
     pub fn includes(self, record: &Record) -> bool {
-        record.revision() <= self.revision && self.includes_kind(record.body().kind)
+        self.includes_kind(record.body().kind)
     }
 
     /// Whether both nodes can hold records of this kind.
     #[must_use]
     pub fn includes_kind(self, kind: Kind) -> bool {
-        kind.revision() <= self.revision && !(self.is_public && kind.is_private())
-    }
-}
-
-/// Two invited members with a session of this revision.
-impl From<Revision> for Audience {
-    fn from(revision: Revision) -> Self {
-        Self {
-            revision,
-            is_public: false,
-            ends: None,
-        }
+        !(self.is_public && kind.is_private())
     }
 }

@@ -1,8 +1,8 @@
 //! The set of records, and the rules for merging a record into it.
 
+mod digests;
 mod entry;
 mod lease;
-mod revision_digests;
 mod shard_state;
 mod soft_state;
 mod unsaved;
@@ -13,15 +13,15 @@ use crate::Audience;
 use crate::limits::{FULL_REPLICATION_MAX, Quota, RESTRICTED_RECORDS_MAX, quota};
 use crate::range::Range;
 use crate::services::remove_nested;
+use digests::AudienceDigests;
 use entry::Entry;
-use revision_digests::RevisionDigests;
 use shard_state::ShardState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use unsaved::Unsaved;
 use wire::control::HaveEntry;
 use wire::record::Key;
-use wire::{Kind, NodeId, Record, Revision, Shard};
+use wire::{Kind, NodeId, Record, Shard};
 
 /// The records that one node holds.
 ///
@@ -42,7 +42,7 @@ pub struct Registry {
     deadlines: BTreeSet<(Instant, u64)>,
     totals: BTreeMap<Kind, usize>,
     records: usize,
-    revision_digests: RevisionDigests,
+    digests: AudienceDigests,
     quota: fn(Kind) -> Quota,
     shard_state: ShardState,
     /// Owners whose quota is [`RESTRICTED_RECORDS_MAX`].
@@ -118,7 +118,7 @@ impl Registry {
             common: BTreeSet::new(),
             round_start: 0,
             unsaved: Unsaved::default(),
-            revision_digests: RevisionDigests::default(),
+            digests: AudienceDigests::default(),
             quota,
             shard_state: ShardState::new(own, full_replication_max),
         }
@@ -394,7 +394,7 @@ impl Registry {
     /// XOR of [`Record::version_hash`] over all records. It is equal if the summaries are equal.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.revision_digests.digest(Revision::CURRENT.into())
+        self.digests.digest(Audience::ALL)
     }
 
     /// The digest of globally replicated records and those in a shard, as far as an audience holds
@@ -404,7 +404,7 @@ impl Registry {
         let audience = audience.into();
         match shard {
             Shard::WHOLE => {
-                self.revision_digests.digest(audience) ^ self.digest_of_ends(Range::ALL, audience)
+                self.digests.digest(audience) ^ self.digest_of_ends(Range::ALL, audience)
             }
             Shard::NOTHING => self.digest_of(Range::UNSHARDED, audience),
             _ => {
@@ -449,7 +449,7 @@ impl Registry {
             let records = self.known_in_range(range.first(), range.last(), audience);
             records.fold(0, |digest, (_, record)| digest ^ record.version_hash())
         };
-        self.revision_digests
+        self.digests
             .digest_of(range, audience)
             .map_or_else(computed, |digest| {
                 digest ^ self.digest_of_ends(range, audience)

@@ -105,11 +105,13 @@ impl StateFiles {
         bytes: &[u8],
     ) -> bool {
         let stored = state::store_file(file);
-        let written = if offset == 0 {
-            self.replace(stored, bytes)
-        } else {
-            self.append(stored, offset, bytes)
-        };
+        let written = self.save_conversion_before(file).and_then(|()| {
+            if offset == 0 {
+                self.replace(stored, bytes)
+            } else {
+                self.append(stored, offset, bytes)
+            }
+        });
 
         let failure = self.tried.entry(file).or_default();
         let Err(error) = written else {
@@ -128,6 +130,22 @@ impl StateFiles {
             tracing::error!("{error}");
         }
         false
+    }
+
+    /// The records on the disk are the only copy of a conversion that the disk has rejected.
+    fn save_conversion_before(&self, file: overlay::state::StateFile) -> Result<(), StoreError> {
+        use overlay::state::StateFile::{Legacy, Records};
+
+        let is_deferred = || {
+            self.directory
+                .deferred()
+                .iter()
+                .any(|it| it == Legacy.name())
+        };
+        if file == Records && self.is_behind() && is_deferred() {
+            self.directory.catch_up()?;
+        }
+        Ok(())
     }
 
     /// Appends to a file. If that is not possible, the file is replaced with its whole new content.

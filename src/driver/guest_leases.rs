@@ -13,8 +13,6 @@ use tokio::time::{Instant, sleep_until};
 use wire::NodeId;
 use wire::record::AppRecordName;
 
-use super::version_0_2;
-
 /// The beginning of the records that make their owner's guests depend on a lease. The lease's
 /// namespace follows.
 const LEASED: &str = "replicas/leased/";
@@ -127,7 +125,7 @@ fn dependents(records: &AppRecords) -> BTreeMap<Lease, BTreeSet<NodeId>> {
     });
 
     let mut hosts = BTreeMap::<&str, BTreeSet<NodeId>>::new();
-    for (namespace, host) in current.chain(version_0_2::leased_hosts(records)) {
+    for (namespace, host) in current {
         hosts.entry(namespace).or_default().insert(host);
     }
     hosts

@@ -46,7 +46,6 @@ mod start;
 pub(crate) mod state;
 mod transaction;
 mod upkeep;
-mod version_0_2;
 mod views;
 mod zone_watch;
 

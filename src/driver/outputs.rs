@@ -104,6 +104,7 @@ impl Driver {
                 }
                 Output::AppRecords(records) => self.set_app_records(records),
                 Output::Found { name, zone } => self.lookups.handle_found(&name, zone.as_ref()),
+                Output::Proofs(proofs) => self.verify_proofs(&proofs),
                 Output::Event(event) => self.handle_node_event(event),
                 Output::Wait(..) if self.run_dht() => {}
                 Output::Wait(deadline, _) => {
@@ -208,6 +209,14 @@ impl Driver {
             .handle_silent_hosts(guest_leases::silent_hosts(&records, own));
         self.heartbeat.handle_records(&records, own);
         self.snapshots.publish_app_records(records);
+    }
+
+    fn verify_proofs(&mut self, proofs: &[minicbor::bytes::ByteVec]) {
+        let own = self.node.claims().node;
+        self.node.extend_legacy(
+            |legacy, ledger| migrate::extend(legacy, proofs, own, ledger),
+            clock::now(),
+        );
     }
 }
 

@@ -24,6 +24,7 @@ pub(super) fn make_node(
         network: loaded.network,
         invites: loaded.invites,
         ledger: loaded.ledger,
+        legacy: loaded.legacy,
         records: loaded.records,
         contacts: loaded.contacts,
         published_services: loaded.published_services,

@@ -7,8 +7,6 @@ use overlay::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;
 use wire::record::RESERVATION_PREFIX;
 
-use super::version_0_2;
-
 /// The value of a request, in JSON. The fields are those of [`NameReservation`].
 #[derive(Deserialize)]
 struct Request {
@@ -29,7 +27,7 @@ pub(super) fn requests(records: &AppRecords) -> Vec<NameReservation> {
         .with_prefix(RESERVATION_PREFIX)
         .iter()
         .filter_map(request);
-    current.chain(version_0_2::requests(records)).collect()
+    current.collect()
 }
 
 fn request(record: &AppRecord) -> Option<NameReservation> {

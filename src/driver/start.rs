@@ -576,6 +576,7 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         network,
         invites: vec![],
         ledger: overlay::state::StoredLedger::default(),
+        legacy: overlay::state::Legacy::default(),
         records: overlay::state::StoredRecords::default(),
         contacts,
         published_services: vec![],

@@ -1,6 +1,7 @@
 //! The node's state files. `damage` decides what happens if one cannot be read.
 
 mod damage;
+mod legacy;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
@@ -175,6 +176,7 @@ pub(super) struct Loaded {
     pub(super) network: Network,
     pub(super) invites: Vec<IssuedInvite>,
     pub(super) ledger: state::StoredLedger,
+    pub(super) legacy: state::Legacy,
     pub(super) records: state::StoredRecords,
     pub(super) contacts: Vec<Contact>,
     pub(super) published_services: Vec<PublishedService>,
@@ -200,6 +202,7 @@ pub(crate) fn store_file(file: state::StateFile) -> StateFile {
         state::StateFile::Network => const { StateFile::essential("network") },
         state::StateFile::Invites => const { StateFile::precious("invites") },
         state::StateFile::Ledger => const { StateFile::precious("ledger") },
+        state::StateFile::Legacy => const { StateFile::precious("legacy") },
         state::StateFile::Records => const { StateFile::rebuildable("records") },
         state::StateFile::Contacts => const { StateFile::rebuildable("contacts") },
         state::StateFile::Services => const { StateFile::precious("services") },
@@ -229,8 +232,14 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
     let network =
         Network::decode(&network, &identity).map_err(|e| unreadable(directory, "network", e))?;
 
+    let ledger = load_ledger(directory, &network.id())?;
+    // This also resumes a deferred write of the records, which the conversion reads.
+    let records = load_rebuildable(directory, state::StateFile::Records, state::decode_records)?;
+
     Ok(Some(Loaded {
-        ledger: load_ledger(directory, &network.id())?,
+        legacy: legacy::load(directory, &network, &ledger)?,
+        ledger,
+        records,
         network,
         identity,
         invites: load_precious(directory, state::StateFile::Invites, state::decode)?,
@@ -241,7 +250,6 @@ pub(super) fn load(directory: &StateDirectory) -> Result<Option<Loaded>> {
         certificates: load_rebuildable(directory, state::StateFile::Certificates, |bytes| {
             Ok(wire::cbor::decode(bytes)?)
         })?,
-        records: load_rebuildable(directory, state::StateFile::Records, state::decode_records)?,
         contacts: load_rebuildable(directory, state::StateFile::Contacts, state::decode)?,
         last_seen: load_rebuildable(directory, state::StateFile::LastSeen, state::decode)?,
         logins: load_precious(directory, state::StateFile::Logins, state::decode)?,

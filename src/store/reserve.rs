@@ -1,6 +1,6 @@
 //! A reserve: disk space that is allocated in advance, so that one deferred file also survives a
 //! reboot with a full disk. The ledger has one, because it contains the revocations and the policy.
-//! So do the records, which contain those of admins that run version 0.2.
+//! So do the records, because they contain those decisions until they are converted from version 0.2.
 //!
 //! It is overwritten in place, because space that is freed would go to the program that fills the
 //! disk. It contains a length of 32 bits, the name of the deferred copy, and a frame. After an

@@ -66,7 +66,7 @@ impl Dial {
         }
     }
 
-    /// Uses TLS for URLs and on port 443. Nodes before revision 7 have neither TLS nor a URL.
+    /// Uses TLS for URLs and on port 443.
     async fn connect_with_tls(&self, proxy: Option<&Proxy>) -> Result<Connection, CloseReason> {
         let stream = self.connect(proxy).await?;
         if !self.to.is_web() {

@@ -51,6 +51,11 @@ pub(crate) const CRATES: &[Crate] = &[
     below("hopmesh-registry", "registry", &["hopmesh-wire"]),
     below("hopmesh-ledger", "ledger", &["hopmesh-wire"]),
     below(
+        "hopmesh-migrate",
+        "migrate",
+        &["hopmesh-ledger", "hopmesh-wire"],
+    ),
+    below(
         "hopmesh-policy",
         "policy",
         &["hopmesh-problem", "hopmesh-routing", "hopmesh-wire"],
@@ -98,6 +103,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-hub-engine",
             "hopmesh-hub-switch",
             "hopmesh-ledger",
+            "hopmesh-migrate",
             "hopmesh-nsm",
             "hopmesh-nsm-protocol",
             "hopmesh-overlay",
@@ -159,6 +165,7 @@ pub(crate) const CRATES: &[Crate] = &[
         &[
             "hopmesh-config",
             "hopmesh-dht",
+            "hopmesh-migrate",
             "hopmesh-overlay",
             "hopmesh-platform",
             "hopmesh-policy",

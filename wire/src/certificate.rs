@@ -1,4 +1,4 @@
-//! Messages about the X.509 certificates of mesh names. Since [`crate::Revision::SIXTH`].
+//! Messages about the X.509 certificates of mesh names.
 //!
 //! They never contain a certificate, only the parts in which certificates differ. The receiver
 //! builds the rest itself. A whole chain therefore fits in one datagram, and no sender can change a

@@ -5,11 +5,12 @@ use crate::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use crate::epoch::EpochMessage;
 use crate::gossip::GossipMessage;
 use crate::ledger::LedgerMessage;
+use crate::legacy::LegacyMessage;
 use crate::record::LookupName;
 use crate::user::UserMessage;
 use crate::view::ViewMessage;
-use crate::{Candidate, InviteId, Name, NatProfile, NodeId, Shard, cbor};
-use minicbor::bytes::{ByteArray, ByteVec};
+use crate::{Candidate, Name, NatProfile, NodeId, Shard, cbor};
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 /// Maximum number of entries in a [`Message::Have`], so that it fits in a datagram.
@@ -39,8 +40,7 @@ pub struct ShardReport {
     /// records. It excludes ranges that the node has not finished fetching.
     #[n(2)]
     pub known: Shard,
-    /// Whether the node holds the soft state of all members although the network is large. Since
-    /// [`crate::Revision::NINTH`].
+    /// Whether the node holds the soft state of all members although the network is large.
     #[cbor(n(3), skip_if = "std::ops::Not::not")]
     pub holds_all_soft_state: bool,
 }
@@ -115,16 +115,13 @@ pub enum Message {
         /// The shard that the sender holds, as in the ping.
         #[n(3)]
         share: Option<ShardReport>,
-        /// Whether the sender accepts shaped datagrams; absent if not. Since
-        /// [`crate::Revision::EIGHTH`].
+        /// Whether the sender accepts shaped datagrams; absent if not.
         #[n(4)]
         accepts_shaping: Option<bool>,
-        /// Whether the sender is on a metered link; absent if not. Since
-        /// [`crate::Revision::NINTH`].
+        /// Whether the sender is on a metered link; absent if not.
         #[n(5)]
         is_metered: Option<bool>,
-        /// Why the sender wants a stream although UDP may work. Since
-        /// [`crate::Revision::NINTH`].
+        /// Why the sender wants a stream although UDP may work.
         #[n(6)]
         stream: Option<StreamRequest>,
     },
@@ -243,20 +240,6 @@ pub enum Message {
         #[n(2)]
         is_same_port: bool,
     },
-    /// An admin's open invite. The receiver relays enrolment datagrams between the admin and
-    /// joiners that prove that they hold the invite.
-    #[n(11)]
-    RelayEnrolment {
-        /// The invite.
-        #[n(0)]
-        invite: InviteId,
-        /// The key for the MACs of the enrolment. It cannot decrypt anything.
-        #[n(1)]
-        mac_key: ByteArray<32>,
-        /// Seconds until the invite closes; 0 withdraws it.
-        #[n(2)]
-        open_s: u64,
-    },
     /// An enrolment datagram from a joiner to the admin or back, relayed by a member that can reach
     /// both.
     #[n(12)]
@@ -297,7 +280,7 @@ pub enum Message {
     /// A message about the network secret.
     #[n(17)]
     Epoch(#[n(0)] EpochMessage),
-    /// Requests all records about a service name or, since [`crate::Revision::THIRD`], all
+    /// Requests all records about a service name, or all
     /// application records with a name.
     #[n(18)]
     Find {
@@ -343,8 +326,7 @@ pub enum Message {
         #[n(0)]
         token: u64,
     },
-    /// Starts an ML-KEM-768 exchange (FIPS 203) of a secret for the next handshakes. Since
-    /// [`crate::Revision::THIRD`].
+    /// Starts an ML-KEM-768 exchange (FIPS 203) of a secret for the next handshakes.
     #[n(22)]
     EncapsulationKey {
         /// The sender's encapsulation key, 1184 bytes.
@@ -362,7 +344,7 @@ pub enum Message {
         ciphertext: ByteVec,
     },
     /// The address from which a hop sees the node at the far end of a circuit. That node itself
-    /// could claim any address. Since [`crate::Revision::THIRD`].
+    /// could claim any address.
     #[n(24)]
     Observed {
         /// The receiver's label for the circuit.
@@ -375,40 +357,39 @@ pub enum Message {
     },
     /// The sender's second port, from which it dials back. A [`Message::DialBack`] to this port is
     /// answered with a pong, which shows whether a NAT uses a different mapping for each
-    /// destination. Since [`crate::Revision::THIRD`].
+    /// destination.
     #[n(25)]
     OtherPort {
         /// The second port. The IP address is that of the main port.
         #[n(0)]
         port: u16,
     },
-    /// Another machine uses the receiver's keys. Since [`crate::Revision::THIRD`].
+    /// Another machine uses the receiver's keys.
     #[n(26)]
     Duplicate,
-    /// Asks an admin to rename the sender. Since [`crate::Revision::THIRD`].
+    /// Asks an admin to rename the sender.
     #[n(27)]
     Rename {
         /// The new name.
         #[n(0)]
         name: Name,
     },
-    /// A message about the certificates of mesh names. Since [`crate::Revision::SIXTH`].
+    /// A message about the certificates of mesh names.
     #[n(28)]
     Certificate(#[n(0)] Box<CertificateMessage>),
     /// The path of the sender's packets has stopped answering, so the receiver should check its
-    /// own. It is sent over the alternatives. Since [`crate::Revision::EIGHTH`].
+    /// own. It is sent over the alternatives.
     #[n(29)]
     Stalled,
     /// The sender combines several uplinks, and this message has left through one of them. The
-    /// receiver may spread its packets over the sources of such messages. Since
-    /// [`crate::Revision::EIGHTH`].
+    /// receiver may spread its packets over the sources of such messages.
     #[n(30)]
     Combine,
-    /// A message about the ledger. Since [`crate::Revision::NINTH`].
+    /// A message about the ledger.
     #[n(31)]
     Ledger(#[n(0)] LedgerMessage),
     /// Asks an admin for a credential, because the sender's own is provisional, or was signed by a
-    /// former admin. Since [`crate::Revision::NINTH`].
+    /// former admin.
     #[n(32)]
     WantCredential,
     /// Answers [`Message::WantCredential`], or reports a machine that the sender has just admitted
@@ -420,8 +401,7 @@ pub enum Message {
         chain: ByteVec,
     },
     /// Asks how to reach a member. The receiver sends the records of [`crate::Kind::LOCATION`] that are
-    /// newer than the sender's, and later their new versions. Since
-    /// [`crate::Revision::NINTH`].
+    /// newer than the sender's, and later their new versions.
     #[n(34)]
     Locate {
         /// The member.
@@ -431,9 +411,12 @@ pub enum Message {
         #[n(1)]
         sequences: [u64; 2],
     },
-    /// A request on behalf of a user, or its answer. Since [`crate::Revision::NINTH`].
+    /// A request on behalf of a user, or its answer.
     #[n(35)]
     User(#[n(0)] Box<UserMessage>),
+    /// A message about the decisions from before the ledger.
+    #[n(36)]
+    Legacy(#[n(0)] LegacyMessage),
 }
 
 /// Why a node wants a stream to a peer although UDP may work.
@@ -596,11 +579,6 @@ mod tests {
                 token: 1,
                 port: 2,
                 is_same_port: true,
-            },
-            Message::RelayEnrolment {
-                invite: InviteId([1; 16]),
-                mac_key: [2; 32].into(),
-                open_s: 3,
             },
             Message::Enrolment {
                 joiner: 4,

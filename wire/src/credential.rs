@@ -15,7 +15,7 @@ pub use claims::{
 pub use provisional::Place;
 
 use crate::cbor::CborError;
-use crate::{NetworkId, NodeId, NoisePublicKey, Revision};
+use crate::{NetworkId, NodeId, NoisePublicKey};
 use coset::{CborSerializable, CoseSign1, CoseSign1Builder, HeaderBuilder, iana};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 use minicbor::bytes::{ByteArray, ByteVec};
@@ -240,6 +240,14 @@ impl Chain {
         Self::parse(bytes, network, Signatures::Verify)
     }
 
+    /// Parses a chain that this node has verified, and then stored.
+    ///
+    /// # Errors
+    /// Like [`Chain::verify`], except for signatures.
+    pub fn restore(bytes: &[u8], network: &NetworkId) -> Result<Self, CredentialError> {
+        Self::parse(bytes, network, Signatures::Trust)
+    }
+
     pub(crate) fn parse(
         bytes: &[u8],
         network: &NetworkId,
@@ -339,13 +347,12 @@ impl Chain {
         self.admin.is_none()
     }
 
-    /// The lowest protocol revision that can read this chain. Earlier nodes get no session with its
-    /// node, and none of the records that contain the chain or that its node signs
-    /// ([`crate::Record::revision`]).
+    /// Whether the ledger decides about its node. Otherwise it is a public member's lease, or from
+    /// before the ledger.
     #[must_use]
-    pub fn revision(&self) -> Revision {
-        let of_admin = self.admin().map_or(Revision::FIRST, Claims::revision);
-        self.leaf.claims.revision().max(of_admin)
+    pub fn needs_ledger(&self) -> bool {
+        let needs_ledger = |claims: &Claims| claims.roles.needs_ledger || claims.invite.is_some();
+        needs_ledger(self.claims()) || self.admin().is_some_and(needs_ledger)
     }
 
     /// The claims about the node itself.

@@ -1,5 +1,4 @@
-//! Endpoints: the DNS names and URLs under which a member can be reached. Since
-//! [`crate::Revision::SEVENTH`].
+//! Endpoints: the DNS names and URLs under which a member can be reached.
 //!
 //! An endpoint only tells where to try a handshake. Whoever answers there must still prove that it
 //! is a member.

@@ -70,7 +70,7 @@ impl Routing {
     }
 
     /// The choice of the joiner that has sent a first or third message with this body; `None` if
-    /// the joiner is from before [`crate::Revision::SIXTH`], and can only talk to the issuer.
+    /// the number is neither.
     #[must_use]
     pub fn of(conversation: u32, body: &[u8]) -> Option<Self> {
         let first = body.get(..FIRST_LENGTH)?;
@@ -196,9 +196,6 @@ pub enum Answer {
         /// The network secret.
         #[n(1)]
         secret: ByteArray<32>,
-        /// The record of that epoch. Only version 0.2 sends it.
-        #[n(2)]
-        record: Option<ByteVec>,
         /// Other members, at most [`CONTACTS_MAX`].
         #[n(3)]
         contacts: Vec<Contact>,

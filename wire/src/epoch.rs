@@ -1,4 +1,4 @@
-//! Epochs of the network secret. A record commits to a secret without containing it; the secret
+//! Epochs of the network secret. An entry commits to a secret without containing it; the secret
 //! itself is only sent inside sessions.
 
 use crate::secret::sha256;
@@ -25,15 +25,15 @@ impl Commitment {
 /// A message about the network secret, exchanged by two members inside a session.
 #[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
 pub enum EpochMessage {
-    /// Requests the secret. The sender holds the record of this epoch but not its secret.
+    /// Requests the secret. The sender holds the entry of this epoch but not its secret.
     #[n(0)]
     #[debug("Ask({commitment:?})")]
     Ask {
-        /// The commitment in the record.
+        /// The commitment in the entry.
         #[n(0)]
         commitment: Commitment,
     },
-    /// The secret. The receiver accepts it only if it holds a record that commits to it.
+    /// The secret. The receiver accepts it only if it holds an entry that commits to it.
     #[n(1)]
     #[debug("Secret(epoch {epoch})")]
     Secret {

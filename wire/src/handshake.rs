@@ -63,11 +63,11 @@ pub struct InitiationPayload {
     pub revisions: Revisions,
     /// The id of a secret that both nodes have agreed on with ML-KEM
     /// ([`crate::secret::shared_secret_id`]). A responder that has the secret answers under the
-    /// [hybrid psk](crate::NetworkSecret::hybrid_psk). Since [`crate::Revision::THIRD`].
+    /// [hybrid psk](crate::NetworkSecret::hybrid_psk).
     #[n(5)]
     pub secret: Option<u32>,
     /// A random number, chosen at each start of the initiator. It distinguishes two machines that
-    /// use the same keys. Since [`crate::Revision::THIRD`].
+    /// use the same keys.
     #[n(6)]
     pub run: Option<u32>,
 }

@@ -1,5 +1,4 @@
-//! The messages with which two nodes exchange the entries of the ledger. Since
-//! [`crate::Revision::NINTH`].
+//! The messages with which two nodes exchange the entries of the ledger.
 //!
 //! Each node numbers its entries in the order in which it has stored them: its *log*. A peer reads
 //! that log once, and skips what it already has. The crate `hopmesh-ledger` parses the entries.

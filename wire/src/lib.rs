@@ -31,6 +31,7 @@ pub mod icmp;
 mod id;
 pub mod invite;
 pub mod ledger;
+pub mod legacy;
 pub mod limiter;
 mod line;
 pub mod login;

@@ -1,14 +1,9 @@
 //! Versions of the access policy. This crate does not interpret their files.
 //!
-//! Like a commit in git, a version names its parents. It is a decision in the ledger. Hopmesh 0.2
-//! sends a version as records instead: a list of chunks, each of which contains the hash of the
-//! next.
+//! Like a commit in git, a version names its parents. It is a decision in the ledger.
 
-use crate::NodeId;
-use crate::credential::verify_signature;
-use crate::{Chain, ChunkId, NetworkId, cbor};
-use ed25519_dalek::{Signer, SigningKey};
-use minicbor::bytes::{ByteArray, ByteVec};
+use crate::{ChunkId, NodeId, cbor};
+use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use miniz_oxide::inflate::TINFLStatus;
 use miniz_oxide::inflate::core::inflate_flags::{
@@ -17,56 +12,17 @@ use miniz_oxide::inflate::core::inflate_flags::{
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress};
 use std::collections::BTreeMap;
 
-/// Maximum number of bytes in a chunk, so that it fits into a record beside the longest credential
-/// of an admin.
-pub const CHUNK_LENGTH_MAX: usize = 480;
-/// Maximum number of chunks of a version. A thousand rules need about 20.
-pub const CHUNKS_MAX: usize = 64;
-/// Maximum length of a version's files after compression, in bytes.
-pub const COMPRESSED_LENGTH_MAX: usize = CHUNKS_MAX * CHUNK_LENGTH_MAX;
+/// Maximum length of a version's files after compression, in bytes. A thousand rules need a third.
+pub const COMPRESSED_LENGTH_MAX: usize = 30 * 1024;
 /// Maximum length of a version's files before compression, in bytes.
 pub const FILES_LENGTH_MAX: usize = 256 * 1024;
 /// Even an empty block of DEFLATE takes about as long to decompress as this many bytes.
 pub const BLOCK_COST: usize = 2048;
 /// The best compression of DEFLATE. A version is compressed once and sent to every node.
 const COMPRESSION_LEVEL: u8 = 9;
-/// Domain separation: the signature of a version is never valid for anything else.
-const SIGNED_PREFIX: &[u8] = b"hopmesh policy 1 ";
 
 /// The texts of a policy by file name.
 pub type PolicyFiles = BTreeMap<String, String>;
-
-/// A part of an encoded [`PolicyVersion`].
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct PolicyChunk {
-    /// The number of the version.
-    #[n(0)]
-    pub number: u64,
-    /// Whether the version starts with this chunk.
-    #[n(1)]
-    pub is_first: bool,
-    /// At most [`CHUNK_LENGTH_MAX`] bytes.
-    #[n(2)]
-    pub bytes: ByteVec,
-    /// The following chunk, if any.
-    #[n(3)]
-    pub next: Option<ChunkId>,
-}
-
-impl PolicyChunk {
-    /// SHA-256 of the encoded chunk.
-    #[must_use]
-    pub fn id(&self) -> ChunkId {
-        ChunkId(crate::secret::sha256(&[&cbor::encode(self)]))
-    }
-
-    /// The name of the chunk's record. Later versions sort first, so a full quota displaces the
-    /// oldest.
-    #[must_use]
-    pub fn record_name(&self) -> String {
-        format!("{:016x}-{}", !self.number, self.id())
-    }
-}
 
 /// The position of a version in the history.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -82,20 +38,10 @@ pub struct VersionHeader {
     pub parents: Vec<ChunkId>,
 }
 
-#[derive(Encode, Decode)]
-struct VersionBody {
-    #[n(0)]
-    header: VersionHeader,
-    #[n(1)]
-    author: ByteVec,
-    #[n(2)]
-    files: CompressedFiles,
-}
-
 /// A version of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyVersion {
-    /// The id of its entry in the ledger; in version 0.2, that of its first chunk.
+    /// The id of its entry in the ledger. An inherited version keeps its former id.
     #[n(0)]
     pub id: ChunkId,
     /// Its position in the history.
@@ -153,78 +99,6 @@ impl CompressedFiles {
                 return length + blocks * BLOCK_COST;
             }
         }
-    }
-}
-
-impl PolicyVersion {
-    /// Joins and verifies a version that an admin with Hopmesh 0.2 has signed. `None` if a chunk is
-    /// missing, or no admin of the network has signed it.
-    #[must_use]
-    pub fn assemble(
-        id: ChunkId,
-        chunks: &BTreeMap<ChunkId, &PolicyChunk>,
-        network: &NetworkId,
-    ) -> Option<Self> {
-        let first = chunks.get(&id)?;
-        let list = std::iter::successors(Some(first), |chunk| chunks.get(&chunk.next?));
-        let bytes: Vec<u8> = list
-            .take(CHUNKS_MAX)
-            .flat_map(|chunk| chunk.bytes.iter().copied())
-            .collect();
-
-        let (body, signature): (VersionBody, ByteArray<64>) = cbor::decode(&bytes).ok()?;
-        let author = Chain::verify(&body.author, network).ok()?;
-        let author = author.claims();
-        verify_signature(&author.node.0, &body.message(), &signature[..]).ok()?;
-
-        let is_valid = author.roles.admin && body.header.number == first.number;
-        is_valid.then_some(Self {
-            id,
-            header: body.header,
-            author: author.node,
-            files: body.files,
-            is_difference: false,
-        })
-    }
-}
-
-impl PolicyChunk {
-    /// Signs files as Hopmesh 0.2 does, and returns the chunks in order. Only tests of the upgrade
-    /// need this.
-    #[must_use]
-    pub fn sign(
-        header: VersionHeader,
-        files: CompressedFiles,
-        author: &Chain,
-        key: &SigningKey,
-    ) -> Vec<Self> {
-        let number = header.number;
-        let body = VersionBody {
-            header,
-            author: author.encode().into(),
-            files,
-        };
-        let signature = ByteArray::from(key.sign(&body.message()).to_bytes());
-        let signed = cbor::encode(&(body, signature));
-
-        // Each chunk contains the ID of the next one, so the last chunk is built first.
-        let mut chunks: Vec<Self> = vec![];
-        for (position, bytes) in signed.chunks(CHUNK_LENGTH_MAX).enumerate().rev() {
-            chunks.push(Self {
-                number,
-                is_first: position == 0,
-                bytes: bytes.to_vec().into(),
-                next: chunks.last().map(Self::id),
-            });
-        }
-        chunks.reverse();
-        chunks
-    }
-}
-
-impl VersionBody {
-    fn message(&self) -> Vec<u8> {
-        [SIGNED_PREFIX, &cbor::encode(self)].concat()
     }
 }
 

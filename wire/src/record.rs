@@ -10,11 +10,9 @@ mod invite;
 mod kind;
 mod labels;
 mod lease;
-mod log;
 mod lookup_name;
 mod machine;
 mod payload;
-mod removal;
 mod route;
 
 pub use app::{
@@ -22,16 +20,14 @@ pub use app::{
     AppRecordNameError, RESERVATION_PREFIX, key_of_app_record,
 };
 pub use content::{
-    CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, GRANT_DELAY_S, LINKS_ADVERTISED_MAX,
-    LINKS_MAX, LighthouseAccess, Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
+    CANDIDATES_MAX, Content, GRANT_DELAY_S, LINKS_ADVERTISED_MAX, LINKS_MAX, LighthouseAccess,
+    Link, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
 };
-pub use invite::{InviteFact, InviteNote, InviteStatus, MadeInvite};
+pub use invite::InviteNote;
 pub use kind::{
-    Authority, Component, EPOCHS_MAX, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind,
-    OWNER_APP_LEASES_MAX, OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX,
-    OWNER_EPOCHS_MAX, OWNER_INVITE_NOTES_MAX, OWNER_INVITES_MAX, OWNER_LOG_ENTRIES_MAX,
-    OWNER_POLICIES_MAX, OWNER_PROVISIONAL_MAX, OWNER_RECORDS_MAX, OWNER_SERVICES_MAX,
-    OWNER_VERDICTS_MAX, Propagation, Rules, Validity,
+    Authority, Component, GUESTS_MAX, Holders, KIND_RECORDS_MAX, Kind, OWNER_APP_LEASES_MAX,
+    OWNER_APP_RECORDS_MAX, OWNER_ATTESTATIONS_MAX, OWNER_CLAIMS_MAX, OWNER_INVITE_NOTES_MAX,
+    OWNER_RECORDS_MAX, OWNER_SERVICES_MAX, Propagation, Rules, Validity,
 };
 pub use labels::{
     LABEL_KEY_LENGTH_MAX, LABEL_VALUE_LENGTH_MAX, LABELS_MAX, LabelError, check_labels,
@@ -40,17 +36,11 @@ pub use lease::{
     EPHEMERAL_TTL_S, Lease, SHARED_NODES_MAX, TTL_S_MAX, TTL_S_MIN, key_of_attestation,
     key_of_claim, key_of_guest, key_of_service,
 };
-pub use log::{
-    Action, Change, CredentialChange, Details, ENTRY_PARENTS_MAX, EntryId, LogEntry, LogSeal,
-    SEAL_HEADS_MAX,
-};
 pub use lookup_name::LookupName;
 pub use machine::{
     MachineReport, PAGE_SIGHTINGS_MAX, REPORT_TEXT_LENGTH_MAX, SEQUENTIAL_PAGES,
     SIGHTING_PAGES_MAX, Sighting, root_key_holder_message,
 };
-pub use payload::revocation_of_admin_message;
-pub use removal::RemovedGuest;
 pub use route::{AdvertisedRoute, FaultCause, ForwardingFault, ROUTE_OFFERS_MAX, SUBNETS_MAX};
 
 use crate::credential::{Signatures, verify_signature};
@@ -128,8 +118,8 @@ pub struct Body {
     /// The content, encoded according to the kind.
     #[n(7)]
     pub payload: ByteVec,
-    /// The protocol revision that a reader needs, if it is later than that of the kind: see
-    /// [`Record::revision`].
+    /// The protocol revision that a reader needs, for the kinds below [`Kind::InviteNote`]. Stored
+    /// records may lack it.
     #[n(8)]
     pub revision: Option<Revision>,
 }
@@ -206,7 +196,7 @@ impl Record {
         }
         let signed: Signed = cbor::decode(bytes)?;
         let body: Body = cbor::decode(&signed.body)?;
-        let is_known = |revision| body.kind.revision() < revision && revision <= Revision::CURRENT;
+        let is_known = |revision| body.kind.states_revision() && revision <= Revision::CURRENT;
         if body.name.len() > NAME_LENGTH_MAX
             || check_labels(&body.labels).is_err()
             || !body.revision.is_none_or(is_known)
@@ -260,14 +250,6 @@ impl Record {
             owner: self.body.owner,
             name: self.body.name.clone(),
         }
-    }
-
-    /// The lowest protocol revision whose nodes receive the record and count it in digests. It is
-    /// that of the kind, unless they could not read the owner's credential or one in the payload
-    /// ([`crate::Chain::revision`]).
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        self.body.revision.unwrap_or(self.body.kind.revision())
     }
 
     /// How long the record is valid after signing; `None` if it is valid until it is replaced.

@@ -23,8 +23,7 @@ pub const YESTERDAY_S: u64 = 2 * 3600;
 /// For how many seconds before midnight tomorrow's keys are already looked up. A publisher's clock
 /// may be fast within the tolerance of credentials.
 pub const TOMORROW_S: u64 = 3600;
-/// The fixed day number whose keys nodes use if their clocks may disagree on the date. Since
-/// [`crate::Revision::FIFTH`].
+/// The fixed day number whose keys nodes use if their clocks may disagree on the date.
 pub const UNDATED: u64 = u64::MAX;
 /// Maximum length of a value in the DHT in bytes, before BEP 44 encodes it.
 pub const VALUE_LENGTH_MAX: usize = 990;

@@ -1,9 +1,7 @@
-//! Revisions: compatible extensions within one version of the protocol. They are only used with
-//! nodes that support them.
+//! Revisions: compatible extensions within one version of the protocol.
 //!
 //! In the handshake, two nodes exchange the revisions that they support, and use the highest common
-//! one. A revision only adds features. Each addition names its revision where it is defined; for
-//! records this is [`crate::Record::revision`].
+//! one. Without one, they refuse each other and report which side needs an upgrade.
 
 use minicbor::decode::{Decoder, Error};
 use minicbor::{Decode, Encode};
@@ -16,29 +14,10 @@ use minicbor::{Decode, Encode};
 pub struct Revision(#[n(0)] u16);
 
 impl Revision {
-    /// The original protocol, with records of kinds 1 to 9.
-    pub const FIRST: Self = Self(1);
-    /// Adds records of guests and routes.
-    pub const SECOND: Self = Self(2);
-    /// Adds application records, the ML-KEM exchange of secrets, and several other fields and
-    /// control messages.
-    pub const THIRD: Self = Self(3);
-    /// Adds the datagrams of virtual wires.
-    pub const FOURTH: Self = Self(4);
-    /// Adds policy reports. The credentials of invited members no longer expire.
-    pub const FIFTH: Self = Self(5);
-    /// Adds the records and messages that `PROTOCOL.md` marks with revision 6.
-    pub const SIXTH: Self = Self(6);
-    /// Adds records of endpoints and of forwarding faults, and broadcast and multicast packets.
-    pub const SEVENTH: Self = Self(7);
-    /// Adds shaped datagrams, and the control messages about stalled and combined paths.
-    pub const EIGHTH: Self = Self(8);
-    /// Adds the ledger, and the credentials that need it.
-    pub const NINTH: Self = Self(9);
-    /// The lowest revision that this code supports.
-    pub const LOWEST: Self = Self::FIRST;
+    /// The lowest revision that this code supports: that of version 0.3.
+    pub const LOWEST: Self = Self(9);
     /// The highest revision that this code supports.
-    pub const CURRENT: Self = Self::NINTH;
+    pub const CURRENT: Self = Self(9);
 
     /// Creates a revision; `None` for 0, which does not exist.
     #[must_use]
@@ -91,15 +70,6 @@ impl Revisions {
     #[must_use]
     pub fn highest(self) -> Revision {
         self.highest
-    }
-
-    /// The range without the revisions before `lowest`. It always keeps its highest one.
-    #[must_use]
-    pub fn at_least(self, lowest: Revision) -> Self {
-        Self {
-            lowest: lowest.clamp(self.lowest, self.highest),
-            ..self
-        }
     }
 
     /// The revision that two nodes use with each other: the lower of their highest ones, if both

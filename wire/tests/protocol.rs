@@ -76,14 +76,25 @@ fn chain() -> Chain {
     Chain::of_root(claims, key_binding(), &root())
 }
 
+/// The form in which the examples show a record.
+fn without_revision(record: &Record) -> Record {
+    let body = record::Body {
+        revision: None,
+        ..record.body().clone()
+    };
+    Record::sign(body, &root()).unwrap()
+}
+
 fn member_record() -> Record {
     let candidates = vec![candidate("192.0.2.1:5")];
-    Content::Member {
-        chain: chain(),
-        candidates,
-    }
-    .sign(1, 100, &root(), None)
-    .unwrap()
+    without_revision(
+        &Content::Member {
+            chain: chain(),
+            candidates,
+        }
+        .sign(1, 100, &root(), None)
+        .unwrap(),
+    )
 }
 
 fn address_record(stream: Option<u16>) -> AddressRecord {
@@ -217,9 +228,6 @@ fn documented_constants_match_the_code() {
         ("SAMPLE_MAX", SAMPLE_MAX),
         ("OFFER_MAX", OFFER_MAX),
         ("LINKS_MAX", record::LINKS_MAX),
-        ("EPOCH_NODES_MAX", record::EPOCH_NODES_MAX),
-        ("CHUNK_LENGTH_MAX", wire::policy::CHUNK_LENGTH_MAX),
-        ("CHUNKS_MAX", wire::policy::CHUNKS_MAX),
         ("FILES_LENGTH_MAX", wire::policy::FILES_LENGTH_MAX),
         ("LABEL_LENGTH", datagram::LABEL_LENGTH),
         ("ROUTE_MAX", ROUTE_MAX),
@@ -380,10 +388,6 @@ fn documented_labels_match_the_code() {
     assert_eq!(
         credential::verify_signature(&node.0, &bound, &binding),
         Ok(())
-    );
-    assert_eq!(
-        concat(label("revocation of admin"), &[&network().0, &node.0]),
-        record::revocation_of_admin_message(&network(), &node)
     );
     assert_eq!(
         concat(label("root key holder"), &[&network().0, &node.0]),
@@ -656,7 +660,7 @@ fn mac_labels(mac1_label: &str, cookie_label: &str, mac_base_key: &[u8; 32]) {
 
 fn example_payloads() -> Vec<(&'static str, Vec<u8>)> {
     // The examples are frozen, so they must not follow the current revision.
-    let revisions = Revisions::new(Revision::FIRST, Revision::FOURTH).unwrap();
+    let revisions = Revisions::new(Revision::new(1).unwrap(), Revision::new(4).unwrap()).unwrap();
     let initiation = InitiationPayload {
         timestamp: (1 << 42) + 5,
         unix_s: 100,
@@ -795,7 +799,6 @@ fn example_messages() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-#[expect(clippy::too_many_lines, reason = "a list of examples")]
 fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
     let profile = NatProfile {
         translates: true,
@@ -844,22 +847,6 @@ fn example_messages_about_paths() -> Vec<(&'static str, Vec<u8>)> {
                 token: 1,
                 port: 2,
                 is_same_port: false,
-            },
-        ),
-        (
-            "relay enrolment",
-            Message::RelayEnrolment {
-                invite: INVITE,
-                mac_key: [8; 32].into(),
-                open_s: 60,
-            },
-        ),
-        (
-            "relay enrolment, taken back",
-            Message::RelayEnrolment {
-                invite: INVITE,
-                mac_key: [0; 32].into(),
-                open_s: 0,
             },
         ),
         (
@@ -1135,9 +1122,11 @@ fn link_state_record() -> Record {
         is_ipv4_only: false,
     };
     let node = NodeId(root().verifying_key().to_bytes());
-    Content::LinkState { node, state }
-        .sign(1, 100, &root(), None)
-        .unwrap()
+    without_revision(
+        &Content::LinkState { node, state }
+            .sign(1, 100, &root(), None)
+            .unwrap(),
+    )
 }
 
 fn routes_record() -> Record {
@@ -1155,32 +1144,11 @@ fn routes_record() -> Record {
         },
     ];
     let node = NodeId(root().verifying_key().to_bytes());
-    Content::Routes { node, offers }
-        .sign(1, 100, &root(), None)
-        .unwrap()
-}
-
-/// An epoch and a policy.
-fn admin_records() -> [(&'static str, Record); 2] {
-    let secret = NetworkSecret::new(2, SECRET);
-    let epoch = record::Epoch {
-        number: 2,
-        commitment: Commitment::of(&network(), &secret),
-        nodes: vec![NodeId([6; 32])],
-        revocations: 1,
-    };
-    let chunk = wire::policy::PolicyChunk {
-        number: 2,
-        is_first: true,
-        bytes: vec![7; 4].into(),
-        next: None,
-    };
-    let by = || Box::new(chain());
-    [
-        ("epoch record", Content::Epoch { epoch, by: by() }),
-        ("policy record", Content::Policy { chunk, by: by() }),
-    ]
-    .map(|(name, content)| (name, content.sign(2, 100, &root(), None).unwrap()))
+    without_revision(
+        &Content::Routes { node, offers }
+            .sign(1, 100, &root(), None)
+            .unwrap(),
+    )
 }
 
 /// A service with a label, a claim to its name, an attestation of the claim, a guest, a tombstone
@@ -1252,41 +1220,22 @@ fn leases() -> [(&'static str, Record); 7] {
             ttl_s,
             labels,
         };
-        (name, content.sign_lease(lease, &root()).unwrap())
+        (
+            name,
+            without_revision(&content.sign_lease(lease, &root()).unwrap()),
+        )
     })
 }
 
 #[test]
-fn documented_revisions_of_record_kinds_match_the_code() {
-    let heading = "| kind | revision | name of the record |";
-    let lines = DOCUMENT
-        .lines()
-        .skip_while(|line| !line.starts_with(heading))
-        .skip(2);
-    let rows: Vec<(u8, u16)> = lines
-        .take_while(|line| line.starts_with('|'))
-        .map(|line| {
-            let mut cells = line.trim_matches('|').split('|').map(str::trim);
-            let number = cells
-                .next()
-                .unwrap()
-                .split_once(' ')
-                .unwrap()
-                .0
-                .parse()
-                .unwrap();
-            (number, cells.next().unwrap().parse().unwrap())
-        })
-        .collect();
-    let decoded = |number: u8| cbor::decode::<Kind>(&cbor::encode(&number)).ok();
-    let known = (0..=u8::MAX).filter_map(|number| Some((number, decoded(number)?)));
-    let code: Vec<(u8, u16)> = known
-        .map(|(number, kind)| (number, kind.revision().number()))
-        .collect();
-    assert_eq!(rows, code);
-    assert!(
-        code.iter()
-            .all(|(_, revision)| *revision <= Revision::CURRENT.number())
+fn documented_record_kinds_match_the_code() {
+    let heading = "| kind | name of the record |";
+    let lines = DOCUMENT.lines().skip_while(|it| !it.starts_with(heading));
+    let rows = lines.skip(2).take_while(|line| line.starts_with('|'));
+    let numbers = rows.map(|row| row.split(' ').nth(1).unwrap().parse::<u8>().unwrap());
+    assert_eq!(
+        Vec::from_iter(numbers),
+        Vec::from_iter(Kind::all().map(|kind| kind as u8))
     );
 }
 
@@ -1362,11 +1311,6 @@ fn documented_examples_match_the_code() {
     .iter()
     .map(|(name, b)| (*name, hex(b)))
     .collect();
-    let revocation = Content::Revocation {
-        node,
-        by: Box::new(chain()),
-        by_root: true,
-    };
     let lan = SealKey::lan(&NetworkSecret::new(1, SECRET));
     let host = address::ipv6_address(&network(), &node);
     let guest_ipv6 = address::guest_ipv6_address(&network(), host, &GuestKey([6; 32]));
@@ -1391,13 +1335,6 @@ fn documented_examples_match_the_code() {
         ("link state record", hex(link_state_record().bytes())),
         ("routes record", hex(routes_record().bytes())),
         ("member record", hex(member_record().bytes())),
-        (
-            "revocation by the root",
-            hex(revocation
-                .sign(2, 100, &root(), Some(&root()))
-                .unwrap()
-                .bytes()),
-        ),
         ("invite", invite.to_string()),
         (
             "address record, sealed for the LAN",
@@ -1408,11 +1345,6 @@ fn documented_examples_match_the_code() {
             hex(&address_record(Some(443)).seal(&lan, [6; 12])),
         ),
     ]);
-    code.extend(
-        admin_records()
-            .iter()
-            .map(|(name, record)| (*name, hex(record.bytes()))),
-    );
     code.extend(
         leases()
             .iter()

@@ -1494,7 +1494,7 @@ pub struct StatusReply {
     /// Current problems: one sentence each, with the solution.
     #[prost(string, repeated, tag = "9")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The same problems as data; empty in replies of version 0.2.
+    /// The same problems as data.
     #[prost(message, repeated, tag = "29")]
     pub problem_details: ::prost::alloc::vec::Vec<Problem>,
     /// The DNS server for mesh names; absent if it does not run.
@@ -2068,13 +2068,13 @@ pub struct NetcheckReply {
     /// Current problems: one sentence each, with the solution.
     #[prost(string, repeated, tag = "14")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The same problems as data; empty in replies of version 0.2.
+    /// The same problems as data.
     #[prost(message, repeated, tag = "21")]
     pub problem_details: ::prost::alloc::vec::Vec<Problem>,
     /// The prefix through which this machine reaches IPv4 addresses; present only in a network with just IPv6 and NAT64.
     #[prost(string, optional, tag = "20")]
     pub nat64_prefix: ::core::option::Option<::prost::alloc::string::String>,
-    /// Access from networks that allow only the web; absent in replies of older daemons.
+    /// Access from networks that allow only the web.
     #[prost(message, optional, tag = "15")]
     pub web_access: ::core::option::Option<WebAccess>,
     /// Whether machines outside can reach the network.
@@ -2429,7 +2429,7 @@ pub enum ShapingState {
     Asleep = 2,
     /// Shaping is switched off on this machine.
     Off = 3,
-    /// The peer has switched it off, or has an older version.
+    /// The peer has switched it off.
     Refused = 4,
     /// The path is so narrow that packets are split in two datagrams, which cannot be shaped.
     Narrow = 5,
@@ -3573,7 +3573,7 @@ pub struct DnsEntries {
     /// Records by name, then name servers by domain.
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<DnsEntry>,
-    /// Names of the machines whose older version misses the entries of upgraded admins.
+    /// Always empty.
     #[prost(string, repeated, tag = "2")]
     pub ignored_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence with the solution for each group of machines that would ignore the change.
@@ -5902,7 +5902,7 @@ pub struct LogReply {
     /// Number of selected events before these.
     #[prost(uint64, tag = "2")]
     pub earlier: u64,
-    /// Parts of the history that are missing or doubtful. Only version 0.2 reports them.
+    /// Always empty.
     #[prost(message, repeated, tag = "3")]
     pub gaps: ::prost::alloc::vec::Vec<LogGap>,
 }
@@ -5940,13 +5940,13 @@ pub struct LogEvent {
     #[prost(string, tag = "8")]
     #[serde(serialize_with = "crate::json::text")]
     pub text: ::prost::alloc::string::String,
-    /// Number of the entry in the log of `by`. Only version 0.2 sets it.
+    /// Always absent.
     #[prost(uint64, optional, tag = "9")]
     pub entry: ::core::option::Option<u64>,
-    /// Whether the event should have an entry but has none. Only version 0.2 sets it.
+    /// Always false.
     #[prost(bool, tag = "10")]
     pub is_unlogged: bool,
-    /// ID of its entry in the ledger, in base32. One entry can have several events.
+    /// ID of its entry in the ledger, in base32; empty for an event from before the ledger. One entry can have several events.
     #[prost(string, tag = "11")]
     #[serde(serialize_with = "crate::json::text")]
     pub entry_id: ::prost::alloc::string::String,
@@ -5969,7 +5969,7 @@ pub struct LogEvent {
     #[prost(string, optional, tag = "17")]
     pub asked_by_owner: ::core::option::Option<::prost::alloc::string::String>,
 }
-/// A part of the history that is missing or doubtful, in version 0.2.
+/// A part of the history that is missing or doubtful. No reply has one.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogGap {
@@ -6138,8 +6138,9 @@ pub mod log_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns the latest events. Nodes with the same ledger return the same reply. Without a count, it may exceed gRPC's
-        /// default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        /// Returns the latest events. Nodes with the same ledger return the same reply, except for the events from before it.
+        /// Without a count, it may exceed gRPC's default limit of 4 MiB.
+        /// FAILED_PRECONDITION means that this node is a public member, which has no log.
         pub async fn list(
             &mut self,
             request: impl tonic::IntoRequest<super::LogRequest>,
@@ -6174,8 +6175,9 @@ pub mod log_server {
     /// Generated trait containing gRPC methods that should be implemented for use with LogServer.
     #[async_trait]
     pub trait Log: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the latest events. Nodes with the same ledger return the same reply. Without a count, it may exceed gRPC's
-        /// default limit of 4 MiB. FAILED_PRECONDITION means that this node is a public member, which has no log.
+        /// Returns the latest events. Nodes with the same ledger return the same reply, except for the events from before it.
+        /// Without a count, it may exceed gRPC's default limit of 4 MiB.
+        /// FAILED_PRECONDITION means that this node is a public member, which has no log.
         async fn list(
             &self,
             request: tonic::Request<super::LogRequest>,
@@ -6427,7 +6429,7 @@ pub struct Machine {
     /// When it was last online, in seconds since 1970-01-01 UTC; absent if unknown.
     #[prost(uint64, optional, tag = "8")]
     pub last_seen_unix: ::core::option::Option<u64>,
-    /// Its operating system, as it reports it. Empty for guests, public members and older versions.
+    /// Its operating system, as it reports it. Empty for guests and public members.
     #[prost(string, tag = "9")]
     #[serde(serialize_with = "crate::json::text")]
     pub system: ::prost::alloc::string::String,
@@ -7121,7 +7123,7 @@ pub struct InviteReply {
     /// Expiry of the invite, in seconds since 1970-01-01 UTC.
     #[prost(uint64, tag = "2")]
     pub expires_unix: u64,
-    /// Names of the machines that the new node cannot reach, because they run version 0.2.
+    /// Always empty.
     #[prost(string, repeated, tag = "3")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// ID of the invite in base32. It is not secret.
@@ -7285,7 +7287,7 @@ pub struct BroadcastReply {
     /// Whether the network is so large that they reach only the peers with an open session.
     #[prost(bool, tag = "3")]
     pub is_partial: bool,
-    /// Names of the invited members that are known to run a version that misses the settings of upgraded admins. Empty while the setting is off.
+    /// Always empty.
     #[prost(string, repeated, tag = "4")]
     pub older_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// One sentence with the solution for each group of machines that would ignore the change.
@@ -9933,7 +9935,7 @@ pub enum PolicyState {
     Different = 2,
     /// It denies all traffic, because it lacks the policy or cannot read it.
     Closed = 3,
-    /// It runs an older Hopmesh, which receives no policy from upgraded admins.
+    /// Never sent.
     OldNode = 4,
     /// It has the latest versions, but denies what a void version has removed.
     Held = 5,
@@ -12813,13 +12815,13 @@ pub struct PublishReply {
     /// The URL of a service with HTTPS. While it has no certificate, the warning says why.
     #[prost(string, optional, tag = "8")]
     pub url: ::core::option::Option<::prost::alloc::string::String>,
-    /// Whether the server receives a PROXY header. An older daemon ignores that request.
+    /// Whether the server receives a PROXY header.
     #[prost(bool, tag = "9")]
     pub proxy_protocol: bool,
     /// The parts of the warning as data.
     #[prost(message, repeated, tag = "10")]
     pub warning_details: ::prost::alloc::vec::Vec<Notice>,
-    /// The user ID of the request. An older daemon ignores it.
+    /// The user ID of the request.
     #[prost(uint32, optional, tag = "11")]
     pub server_uid: ::core::option::Option<u32>,
     /// Whether the URL has a certificate of `https.certificates`, so that clients need not trust the network's CA.
@@ -17636,31 +17638,6 @@ pub mod wires_client {
                 .insert(GrpcMethod::new("hopmesh.v1.Wires", "SetDnsView"));
             self.inner.unary(req, path, codec).await
         }
-        /// SetDnsView for programs of version 0.2, with the search domain that they assume.
-        pub async fn set_cluster_names(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetDnsViewRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetDnsViewReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/hopmesh.v1.Wires/SetClusterNames",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("hopmesh.v1.Wires", "SetClusterNames"));
-            self.inner.unary(req, path, codec).await
-        }
     }
 }
 /// Generated server implementations.
@@ -17723,11 +17700,6 @@ pub mod wires_server {
         /// Replaces the DNS records that only replicas see: this node's guests with names like NAME-0. The
         /// records last until the daemon stops.
         async fn set_dns_view(
-            &self,
-            request: tonic::Request<super::SetDnsViewRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetDnsViewReply>, tonic::Status>;
-        /// SetDnsView for programs of version 0.2, with the search domain that they assume.
-        async fn set_cluster_names(
             &self,
             request: tonic::Request<super::SetDnsViewRequest>,
         ) -> std::result::Result<tonic::Response<super::SetDnsViewReply>, tonic::Status>;
@@ -18108,49 +18080,6 @@ pub mod wires_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetDnsViewSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/hopmesh.v1.Wires/SetClusterNames" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetClusterNamesSvc<T: Wires>(pub Arc<T>);
-                    impl<T: Wires> tonic::server::UnaryService<super::SetDnsViewRequest>
-                    for SetClusterNamesSvc<T> {
-                        type Response = super::SetDnsViewReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetDnsViewRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Wires>::set_cluster_names(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetClusterNamesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -33,7 +33,7 @@ fn the_arguments_of_hopmesh_are_accepted_alone_and_after_prepare() {
     Arguments::command().debug_assert();
     for words in [
         "--network lab up --foreground --open --json",
-        "--json join - --node-name b --network lab",
+        "--json join - --machine-name b --network lab",
     ] {
         let parse = |program: &str| {
             Arguments::try_parse_from(program.split(' ').chain(words.split(' '))).unwrap()

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use wire::Name;
 
 use super::Reply;
-use super::convert::{invalid, notices, texts};
+use super::convert::invalid;
 use crate::control_thread::ControlThread;
 
 /// How long a call waits for an admin that is online. Admins attest a new name first, which takes
@@ -95,7 +95,7 @@ impl api::certificates_server::Certificates for ControlThread {
 
         // A replacement that we have missed would otherwise count as this one.
         self.catch_up().await?;
-        let decided = self.decide(move |node, now| {
+        let decided = self.change(move |node, now| {
             let mut certificates = node.certificates_mut();
             if request.replace {
                 certificates.replace_authority(days, now)?;
@@ -104,7 +104,7 @@ impl api::certificates_server::Certificates for ControlThread {
             }
             Ok(node.certificates().authority_terms())
         });
-        let (terms, warnings) = decided.await?;
+        let terms = decided.await?;
 
         tracing::info!(
             terms.generation,
@@ -113,8 +113,7 @@ impl api::certificates_server::Certificates for ControlThread {
         );
         Ok(Response::new(api::ChangeAuthorityReply {
             admin_days: terms.admin_days.into(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 }

@@ -6,7 +6,7 @@ use policy::dns::{Change, DnsError, DomainName, Value};
 use tonic::{Request, Response, Status};
 
 use super::Reply;
-use super::convert::{invalid, notices, texts};
+use super::convert::invalid;
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -102,15 +102,8 @@ impl ControlThread {
             changed.await?;
         }
 
-        self.run(move |driver| {
-            let warnings = driver.node.upgrade_warnings();
-            Ok(api::DnsEntries {
-                warnings: texts(&warnings),
-                warning_details: notices(&warnings),
-                ..entries(driver, |view| subject.includes(view))
-            })
-        })
-        .await
+        self.run(move |driver| Ok(entries(driver, |view| subject.includes(view))))
+            .await
     }
 }
 
@@ -170,7 +163,6 @@ fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> ap
     let views = driver.with_host(|host, node, _| host.dns_entries(node));
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
-        ignored_by: texts(driver.node.peering().machines_without_ledger()),
         ..<_>::default()
     }
 }

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use super::Reply;
-use super::convert::{invalid, notices, parse_node, parse_nodes, shutting_down, status, texts};
+use super::convert::{invalid, parse_node, parse_nodes, shutting_down, status, texts};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -64,14 +64,13 @@ impl api::exits_server::Exits for ControlThread {
         call: Request<api::RequireExitApprovalRequest>,
     ) -> Reply<api::RequireExitApprovalReply> {
         let api::RequireExitApprovalRequest { is_required } = call.into_inner();
-        let ((), warnings) = self
-            .decide(move |node, now| node.naming_mut().require_exit_approval(is_required, now))
+        let () = self
+            .change(move |node, now| node.naming_mut().require_exit_approval(is_required, now))
             .await?;
         let unapproved = self.run(|driver| Ok(unapproved(driver))).await?;
         Ok(Response::new(api::RequireExitApprovalReply {
             unapproved,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -81,8 +80,8 @@ impl api::exits_server::Exits for ControlThread {
     ) -> Reply<api::ApproveExitReply> {
         let api::ApproveExitRequest { node, reject } = call.into_inner();
         let exit = parse_node(node)?;
-        let ((Selected { name, node }, requires_approval), warnings) = self
-            .decide(move |node, now| {
+        let (Selected { name, node }, requires_approval) = self
+            .change(move |node, now| {
                 let exit = node.naming_mut().approve_exit(&exit, !reject, now)?;
                 Ok((exit, node.naming().requires_exit_approval()))
             })
@@ -91,8 +90,7 @@ impl api::exits_server::Exits for ControlThread {
             node: name.to_string(),
             id: node.to_string(),
             requires_approval,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 }

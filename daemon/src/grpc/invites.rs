@@ -8,7 +8,7 @@ use tonic::Status;
 use wire::invite::InviteRole;
 use wire::{Invite, InviteError, Name};
 
-use super::convert::{invalid, notices, status, texts};
+use super::convert::{invalid, status, texts};
 use super::users::unexpected_answer;
 use crate::control_thread::ControlThread;
 
@@ -86,12 +86,10 @@ fn cancel(
     let has = |state| peers.iter().any(|peer| peer.state == state);
     let has_others = peers.iter().any(|peer| peer.state != PeerState::Revoked);
 
-    let warnings = node.upgrade_warnings();
     Ok(api::CancelInviteReply {
         invite,
         is_only_here: has_others && !has(PeerState::Connected),
-        warnings: texts(&warnings),
-        warning_details: notices(&warnings),
+        ..<_>::default()
     })
 }
 

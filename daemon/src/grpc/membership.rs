@@ -6,7 +6,6 @@ use hopmesh::engine::{Driver, Effect, Rotated};
 use overlay::state::StateFile;
 use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
-use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
 use wire::recovery::SHARES;
@@ -59,38 +58,30 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::ProvisionalAdmissionRequest>,
     ) -> Reply<api::ProvisionalAdmissionReply> {
         let wanted = call.into_inner().is_allowed;
-        let warnings = self.set(wanted, Node::allow_provisional).await?;
+        self.set(wanted, Node::allow_provisional).await?;
 
         let is_allowed = self
             .run(|driver| driver.node.allows_provisional().map_err(status))
             .await?;
         Ok(Response::new(api::ProvisionalAdmissionReply {
             is_allowed,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
     async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
         let switch =
             |node: &mut Node, is_on, now| node.broadcast_mut().switch_broadcast(is_on, now);
-        let warnings = self.set(call.into_inner().is_on, switch).await?;
+        self.set(call.into_inner().is_on, switch).await?;
 
         let reply = self.run(move |driver| {
             let node = &driver.node;
             let is_on = node.broadcast().is_broadcast_on();
-            let older = if is_on {
-                node.peering().machines_without_ledger()
-            } else {
-                vec![]
-            };
             Ok(api::BroadcastReply {
                 is_on,
                 takes_part: node.broadcast().takes_part_in_broadcast(),
                 is_partial: node.broadcast().is_broadcast_partial(),
-                older_machines: texts(&older),
-                warnings: texts(&warnings),
-                warning_details: notices(&warnings),
+                ..<_>::default()
             })
         });
         reply.await.map(Response::new)
@@ -129,16 +120,15 @@ impl api::membership_server::Membership for ControlThread {
         let api::AssignRequest { node, address } = call.into_inner();
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
-        let (Selected { name, node }, warnings) = self
-            .decide(move |node, now| node.assign(&machine, address, now))
+        let Selected { name, node } = self
+            .change(move |node, now| node.assign(&machine, address, now))
             .await?;
         let address = address.to_string();
         Ok(Response::new(api::AssignReply {
             node: name.to_string(),
             id: node.to_string(),
             address,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -147,15 +137,14 @@ impl api::membership_server::Membership for ControlThread {
         let machine = parse_node(node)?;
         let names = parse_names(&services)?;
         let services = texts(&names);
-        let (Selected { name, node }, warnings) = self
-            .decide(move |node, now| node.delegate(&machine, names, now))
+        let Selected { name, node } = self
+            .change(move |node, now| node.delegate(&machine, names, now))
             .await?;
         Ok(Response::new(api::DelegateReply {
             node: name.to_string(),
             id: node.to_string(),
             services,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -195,13 +184,12 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::ApproveEntryReply> {
         let entry = parse_entry(&call.into_inner().entry)?;
         let description = format!("void {entry}");
-        let approved = self.decide(move |node, now| node.approve_entry(&entry, now));
+        let approved = self.change(move |node, now| node.approve_entry(&entry, now));
         let approved = self.remove_once(description, approved).await?;
-        let (count, warnings) = approved.unwrap_or_default();
+        let count = approved.unwrap_or_default();
         Ok(Response::new(api::ApproveEntryReply {
             count: count as u64,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -225,15 +213,14 @@ impl api::membership_server::Membership for ControlThread {
         let wanted = (is_open.is_some() || limit.is_some()).then_some((is_open, limit));
         let admit =
             |node: &mut Node, (is_open, limit), now| node.set_admission(is_open, limit, now);
-        let warnings = self.set(wanted, admit).await?;
+        self.set(wanted, admit).await?;
 
         let reply = self.run(move |driver| {
             let link = driver.node.link(clock::now()).map_err(status)?;
             Ok(api::AdmissionReply {
                 link: link.to_string(),
                 admission: admission_state(&driver.node),
-                warnings: texts(&warnings),
-                warning_details: notices(&warnings),
+                ..<_>::default()
             })
         });
         reply.await.map(Response::new)
@@ -338,17 +325,16 @@ impl ControlThread {
     async fn approve_all(&self, machines: Vec<String>) -> Result<Vec<api::ApproveReply>, Status> {
         let machines = machines.into_iter().map(parse_node);
         let machines = machines.collect::<Result<Vec<_>, _>>()?;
-        let approved = self.decide(move |node, now| {
+        let approved = self.change(move |node, now| {
             let approved = machines.iter().map(|machine| node.approve(machine, now));
             approved.collect::<Result<Vec<_>, _>>()
         });
 
-        let (approved, warnings) = approved.await?;
+        let approved = approved.await?;
         let reply = |Selected { name, node }| api::ApproveReply {
             node: name.to_string(),
             id: node.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         };
         Ok(approved.into_iter().map(reply).collect())
     }
@@ -405,18 +391,16 @@ impl ControlThread {
         }))
     }
 
-    /// Changes a setting of the network, if the request has a value for it. Returns the warnings
-    /// about that change.
+    /// Changes a setting of the network, if the request has a value for it.
     async fn set<T: Send + 'static>(
         &self,
         wanted: Option<T>,
         command: impl FnOnce(&mut Node, T, Instant) -> Result<(), CommandError> + Send + 'static,
-    ) -> Result<Vec<Warning>, Status> {
+    ) -> Result<(), Status> {
         let Some(value) = wanted else {
-            return Ok(vec![]);
+            return Ok(());
         };
-        let ((), warnings) = self.decide(|node, now| command(node, value, now)).await?;
-        Ok(warnings)
+        self.change(|node, now| command(node, value, now)).await
     }
 }
 
@@ -430,7 +414,7 @@ pub(super) fn invite_reply(
     api::InviteReply {
         invite: invite.to_string(),
         expires_unix: invite.expires_s,
-        older_machines: texts(driver.node.old_machines()),
+        older_machines: vec![],
         id: invite.id.to_string(),
         outside: is_ours.then(|| (&driver.outside().access).into()),
         user: user.map(Name::to_string),
@@ -597,7 +581,7 @@ impl Renaming {
                 }
                 return;
             }
-            renamed => renamed.map(|selected| renamed_to(&selected, &name, &driver.node)),
+            renamed => renamed.map(|selected| renamed_to(&selected, &name)),
         };
         let _gone = reply.send(answer.map_err(status));
     }
@@ -614,7 +598,7 @@ impl Renaming {
             return;
         };
         let answer = if *node.name() == name {
-            Ok(renamed_to(&selected, &name, node))
+            Ok(renamed_to(&selected, &name))
         } else {
             let message = "an admin must sign the new name, but none has answered: start an \
                 admin's machine, and try again; if this machine is an admin, start the one with \
@@ -640,14 +624,12 @@ fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::Ren
     })
 }
 
-fn renamed_to(selected: &Selected, name: &Name, node: &Node) -> api::RenameReply {
-    let warnings = node.upgrade_warnings();
+fn renamed_to(selected: &Selected, name: &Name) -> api::RenameReply {
     api::RenameReply {
         node: name.to_string(),
         id: selected.node.to_string(),
         former_name: selected.name.to_string(),
-        warnings: texts(&warnings),
-        warning_details: notices(&warnings),
+        ..<_>::default()
     }
 }
 

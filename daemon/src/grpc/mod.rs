@@ -123,7 +123,6 @@ pub(crate) fn access(path: &str) -> Access {
         | "/hopmesh.v1.Wires/Renew"
         | "/hopmesh.v1.Wires/Close"
         | "/hopmesh.v1.Wires/List"
-        | "/hopmesh.v1.Wires/SetClusterNames"
         | "/hopmesh.v1.Wires/SetDnsView"
         | "/hopmesh.v1.Wires/Watch" => Permission::Wires,
         "/hopmesh.v1.Diagnosis/Metrics" => Permission::Metrics,

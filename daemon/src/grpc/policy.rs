@@ -15,12 +15,11 @@ use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service}
 use platform::clock;
 use policy::files::{self, RULES};
 use policy::{Document, Explanation, History, Inventory, Ports, Prospects, Resource, Table};
-use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::policy::{PolicyFiles, PolicyVersion};
 use wire::{ChunkId, Name};
 
-use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts, without_domain};
+use super::convert::{invalid, parse_name_set, parse_node, status, texts, without_domain};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::rego;
@@ -200,10 +199,10 @@ impl api::policy_server::Policy for ControlThread {
         let tags = parse_name_set(&tags)?;
 
         let names = tags.clone();
-        let (name, warnings) = self
-            .decide(move |node, now| node.access_mut().tag(&machine, names, now))
+        let name = self
+            .change(move |node, now| node.access_mut().tag(&machine, names, now))
             .await?;
-        Ok(Response::new(tag_reply(name, &tags, &warnings)))
+        Ok(Response::new(tag_reply(name, &tags)))
     }
 
     async fn change_tags(&self, call: Request<api::ChangeTagsRequest>) -> Reply<api::TagReply> {
@@ -227,13 +226,13 @@ impl api::policy_server::Policy for ControlThread {
         }
 
         // The reply is about `machine`, which comes last.
-        let changed = self.decide(move |node, now| {
+        let changed = self.change(move |node, now| {
             machines.iter().try_fold(<_>::default(), |_, machine| {
                 node.access_mut().change_tags(machine, &add, &remove, now)
             })
         });
-        let ((name, tags), warnings) = changed.await?;
-        Ok(Response::new(tag_reply(name, &tags, &warnings)))
+        let (name, tags) = changed.await?;
+        Ok(Response::new(tag_reply(name, &tags)))
     }
 }
 
@@ -351,12 +350,11 @@ fn log_entry(history: &History, version: &PolicyVersion, author: &Name) -> api::
     }
 }
 
-fn tag_reply(machine: String, tags: &[Name], warnings: &[Warning]) -> api::TagReply {
+fn tag_reply(machine: String, tags: &[Name]) -> api::TagReply {
     api::TagReply {
         machine,
         tags: texts(tags),
-        warnings: texts(warnings),
-        warning_details: notices(warnings),
+        ..<_>::default()
     }
 }
 
@@ -374,7 +372,6 @@ fn machine_entry(
         Some(report) if report.is_closed => api::PolicyState::Closed,
         Some(report) if report.versions == latest => api::PolicyState::Current,
         Some(report) if has_hold(&report.versions) => api::PolicyState::Held,
-        _ if machine.predates_ledger() => api::PolicyState::OldNode,
         Some(_) => api::PolicyState::Different,
         None => api::PolicyState::Unspecified,
     };
@@ -475,28 +472,24 @@ mod tests {
     fn only_a_machine_that_receives_the_ledger_is_expected_to_catch_up() {
         let (previous, latest) = ([ChunkId([1; 32])], [ChunkId([2; 32])]);
         let void = ChunkId([3; 32]);
-        let state = |revision: Revision, versions: Option<&[ChunkId]>| {
+        let state = |versions: Option<&[ChunkId]>| {
             let report = versions.map(|versions| PolicyReport {
                 versions: versions.to_vec(),
                 is_closed: false,
                 has_rego: false,
-                revision: revision.number(),
+                revision: Revision::CURRENT.number(),
             });
             let machine = MachinePolicy {
                 name: "pi".parse().unwrap(),
                 report,
-                revision: Some(revision),
+                revision: Some(Revision::CURRENT),
             };
             machine_entry(&machine, &latest, &[void]).state()
         };
-        let (old, new) = (Revision::EIGHTH, Revision::NINTH);
 
-        assert_eq!(state(new, Some(&previous)), api::PolicyState::Different);
-        assert_eq!(state(new, Some(&[latest[0], void])), api::PolicyState::Held);
-        assert_eq!(state(new, None), api::PolicyState::Unspecified);
-
-        assert_eq!(state(old, Some(&previous)), api::PolicyState::OldNode);
-        assert_eq!(state(old, None), api::PolicyState::OldNode);
-        assert_eq!(state(old, Some(&latest)), api::PolicyState::Current);
+        assert_eq!(state(Some(&previous)), api::PolicyState::Different);
+        assert_eq!(state(Some(&[latest[0], void])), api::PolicyState::Held);
+        assert_eq!(state(None), api::PolicyState::Unspecified);
+        assert_eq!(state(Some(&latest)), api::PolicyState::Current);
     }
 }

@@ -287,7 +287,7 @@ fn revoke(
         let warnings = match &target {
             Target::Guest(_) => {
                 node.naming_mut().revoke_guest(&selector, now)?;
-                node.upgrade_warnings()
+                vec![]
             }
             Target::Node(..) if is_gone => vec![],
             Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
@@ -366,5 +366,5 @@ fn names_of_added(dependants: &Dependants) -> Vec<String> {
 
 /// Whether a revocation makes this node rotate the network key.
 fn rotates_key(node: &Node) -> bool {
-    node.claims().roles.admission == wire::Admission::Private && node.old_machines().is_empty()
+    node.claims().roles.admission == wire::Admission::Private
 }

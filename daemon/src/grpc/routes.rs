@@ -8,7 +8,7 @@ use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
 
 use super::Reply;
-use super::convert::{invalid, notices, parse_node, parse_nodes, status, texts};
+use super::convert::{invalid, parse_node, parse_nodes, status};
 use crate::control_thread::ControlThread;
 
 #[tonic::async_trait]
@@ -70,14 +70,13 @@ impl api::routes_server::Routes for ControlThread {
         let api::ApproveRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let (Selected { name, node }, warnings) = self
-            .decide(move |node, now| node.approve_route(&router, prefix, now))
+        let Selected { name, node } = self
+            .change(move |node, now| node.approve_route(&router, prefix, now))
             .await?;
         Ok(Response::new(api::ApproveRouteReply {
             node: name.to_string(),
             id: node.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -88,14 +87,13 @@ impl api::routes_server::Routes for ControlThread {
         let selected = self.run(move |driver| driver.node.select(&router).map_err(status));
         let Selected { name, node } = selected.await?;
 
-        let rejected = self.decide(move |it, now| it.reject_route(&node.to_string(), prefix, now));
+        let rejected = self.change(move |it, now| it.reject_route(&node.to_string(), prefix, now));
         let rejected = self.remove_once(format!("router {node} {prefix}"), rejected);
-        let warnings = rejected.await?.map(|(_, it)| it).unwrap_or_default();
+        rejected.await?;
         Ok(Response::new(api::RejectRouteReply {
             node: name.to_string(),
             id: node.to_string(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -106,13 +104,12 @@ impl api::routes_server::Routes for ControlThread {
         let api::PreferRoutersRequest { prefix, nodes } = call.into_inner();
         let prefix = parse_prefix(&prefix)?;
         let nodes = parse_nodes(nodes, policy::limits::RANKED_ROUTERS_MAX)?;
-        let (routers, warnings) = self
-            .decide(move |node, now| node.naming_mut().rank_routers(prefix, &nodes, now))
+        let routers = self
+            .change(move |node, now| node.naming_mut().rank_routers(prefix, &nodes, now))
             .await?;
         Ok(Response::new(api::PreferRoutersReply {
             nodes: routers.iter().map(|it| it.name.to_string()).collect(),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 

@@ -8,12 +8,11 @@ use std::time::Instant;
 use overlay::{CommandError, LoginCommands, Node};
 use platform::clock;
 use policy::sso::{Provider, Workload};
-use problem::Warning;
 use tonic::{Request, Response, Status};
 use wire::Name;
 
 pub(crate) use self::renewal::Renewing;
-use super::convert::{invalid, notices, parse_name_set, parse_node, status, texts};
+use super::convert::{invalid, parse_name_set, parse_node, status, texts};
 use super::{Replies, Reply};
 use crate::control_thread::ControlThread;
 use crate::sso::{Issuer, Source, check_keys};
@@ -31,7 +30,7 @@ const USEFUL_SCOPES: [&str; 3] = ["profile", "groups", "offline_access"];
 #[tonic::async_trait]
 impl api::sso_server::Sso for ControlThread {
     async fn get(&self, _: Request<api::GetSsoRequest>) -> Reply<api::SsoSettings> {
-        let found = self.run(|driver| Ok(settings(&mut driver.node, &[])));
+        let found = self.run(|driver| Ok(settings(&mut driver.node)));
         found.await.map(Response::new)
     }
 
@@ -53,13 +52,12 @@ impl api::sso_server::Sso for ControlThread {
             provider.client_secret = present.and_then(|it| it.client_secret.clone());
         }
         let changed = self.change(move |node, now| {
-            let present = settings(node, &[]).provider.unwrap_or_default();
+            let present = settings(node).provider.unwrap_or_default();
             if request.seen.is_some_and(|seen| seen != present) {
                 return Err(CommandError::PolicyChanged);
             }
             node.logins_mut().set_provider(Some(&provider), now)?;
-            let warnings = node.upgrade_warnings();
-            Ok(settings(node, &warnings))
+            Ok(settings(node))
         });
         changed.await.map(Response::new)
     }
@@ -154,8 +152,7 @@ impl ControlThread {
     ) -> Reply<api::SsoSettings> {
         let changed = self.change(|node, now| {
             command(&mut node.logins_mut(), now)?;
-            let warnings = node.upgrade_warnings();
-            Ok(settings(node, &warnings))
+            Ok(settings(node))
         });
         changed.await.map(Response::new)
     }
@@ -233,7 +230,7 @@ fn provider_from(
     })
 }
 
-fn settings(node: &mut Node, warnings: &[Warning]) -> api::SsoSettings {
+fn settings(node: &mut Node) -> api::SsoSettings {
     let link = node.logins_mut().link(clock::now()).ok();
     let settings = node.logins().settings();
     api::SsoSettings {
@@ -242,8 +239,7 @@ fn settings(node: &mut Node, warnings: &[Warning]) -> api::SsoSettings {
         link: link.map(|link| link.to_string()),
         audience: wire::login::audience(&node.claims().network, None),
         redirect_uri: wire::login::REDIRECT_URI.to_owned(),
-        warnings: texts(warnings),
-        warning_details: notices(warnings),
+        ..<_>::default()
     }
 }
 

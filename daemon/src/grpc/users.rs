@@ -147,14 +147,13 @@ impl api::users_server::Users for ControlThread {
         let owner = parse_user(request.user.as_deref())?;
         let user = owner.as_ref().map(Name::to_string);
 
-        let (name, warnings) = self
-            .decide(move |node, now| node.users_mut().assign(&machine, owner, now))
+        let name = self
+            .change(move |node, now| node.users_mut().assign(&machine, owner, now))
             .await?;
         Ok(Response::new(api::AssignUserReply {
             machine: name.to_string(),
             user,
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 
@@ -187,18 +186,17 @@ impl api::users_server::Users for ControlThread {
         }
 
         let name = group.to_string();
-        let changed = self.decide(move |node, now| {
+        let changed = self.change(move |node, now| {
             node.users_mut().change_group(&group, &add, &remove, now)?;
             let mut users = node.users().list(now);
             users.retain(|user| user.groups.contains(&group));
             Ok(users)
         });
-        let (users, warnings) = changed.await?;
+        let users = changed.await?;
         Ok(Response::new(api::ChangeGroupReply {
             group: name,
             users: texts(users.iter().map(|user| &user.name)),
-            warnings: texts(&warnings),
-            warning_details: notices(&warnings),
+            ..<_>::default()
         }))
     }
 }

@@ -20,9 +20,6 @@ use crate::daemon::Daemon;
 use crate::vwires::limits::{CLOSE_WAIT, CONTEXT_LENGTH_MAX, OPEN_INTERVAL, POLICY_TIMEOUT};
 use crate::vwires::{Owner, Terms};
 
-/// The search domain that programs of version 0.2 assume.
-const SEARCH_DOMAIN_0_2: &str = "default.svc.cluster.local";
-
 /// The service for the calls of one user.
 pub(super) struct VwireService {
     pub(super) thread: ControlThread,
@@ -114,14 +111,6 @@ impl api::wires_server::Wires for VwireService {
             Ok(api::SetDnsViewReply {})
         });
         set.await.map(Response::new)
-    }
-
-    async fn set_cluster_names(
-        &self,
-        mut call: Request<api::SetDnsViewRequest>,
-    ) -> Reply<api::SetDnsViewReply> {
-        call.get_mut().search_domain = Some(SEARCH_DOMAIN_0_2.to_owned());
-        self.set_dns_view(call).await
     }
 
     async fn close(&self, call: Request<api::CloseWireRequest>) -> Reply<api::CloseWireReply> {

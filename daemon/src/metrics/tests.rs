@@ -51,6 +51,7 @@ pub(crate) fn node_with_seed(seed: u8) -> Node {
         app_records: vec![],
         leases: overlay::state::Leases::default(),
         last_seen: vec![],
+        legacy: <_>::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![],
         revisions: wire::Revisions::OURS,

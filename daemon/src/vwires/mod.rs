@@ -158,16 +158,12 @@ impl Vwires {
     ) -> Result<Option<u32>, Status> {
         // A guest's wire has no peer to check.
         if let Some(end) = terms.end() {
-            let path = node.peering().vwire_path(&end.peer).ok_or_else(|| {
+            node.peering().vwire_path(&end.peer).ok_or_else(|| {
                 Status::not_found(format!(
                     "{} is not a member of this network",
                     end.peer.short()
                 ))
             })?;
-            if path.is_outdated {
-                let message = format!("{} is too old for wires: upgrade Hopmesh there", path.name);
-                return Err(Status::failed_precondition(message));
-            }
 
             let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else {
                 return Ok(None);

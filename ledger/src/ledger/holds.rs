@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::RemovedGuest;
 use wire::policy::PolicyVersion;
-use wire::record::RemovedGuest;
 use wire::{EntryId, NodeId};
 
 use super::Ledger;

@@ -187,13 +187,6 @@ impl Ledger {
         in_entries.chain(index.inherited.revoked_keys())
     }
 
-    /// Whether version 0.2 is known to have created the network.
-    #[must_use]
-    pub fn is_from_version_0_2(&self) -> bool {
-        let signed = &self.judge.index.inherited.signed;
-        !self.assumed().is_empty() || !signed.machines.is_empty()
-    }
-
     /// The latest network key; `None` if no entry has one.
     #[must_use]
     pub fn network_key(&self) -> Option<NetworkKey> {
@@ -231,24 +224,6 @@ impl Ledger {
     /// The versions of the policy that do not count.
     pub fn void_versions(&self) -> impl Iterator<Item = PolicyVersion> {
         self.judge.void_versions()
-    }
-
-    /// Whether a machine has joined with version 0.2.
-    #[must_use]
-    pub fn is_inherited(&self, machine: &NodeId) -> bool {
-        self.judge.index.inherited.machine(machine).is_some()
-    }
-
-    /// Whether version 0.2 has revoked these keys. No approval lifts that.
-    #[must_use]
-    pub fn is_revoked_for_good(&self, node: &NodeId) -> bool {
-        self.judge.index.inherited.is_revoked(node)
-    }
-
-    /// Whether a node has signed an entry, and so runs a version that follows the ledger.
-    #[must_use]
-    pub fn has_signed(&self, node: &NodeId) -> bool {
-        self.usage.contains_key(node)
     }
 
     /// The number of entries.

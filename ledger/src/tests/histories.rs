@@ -1,7 +1,7 @@
 //! Random histories. Two holders of the root key and three admins act on what each has received,
 //! with wrong clocks, partitions and restored backups. Attacks follow at the end.
 
-use wire::record::RemovedGuest;
+use crate::RemovedGuest;
 use wire::{Commitment, GuestKey, SplitMix64};
 
 use super::*;

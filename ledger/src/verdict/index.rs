@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 use std::sync::Arc;
 
+use crate::RemovedGuest;
 use smallvec::SmallVec;
 use wire::invite::SignedTerms;
 use wire::policy::PolicyVersion;
-use wire::record::RemovedGuest;
 use wire::{ChunkId, EntryId, GuestKey, InviteId, Name, NodeId};
 
 use super::{Judge, Subject};
@@ -74,6 +74,8 @@ pub(crate) struct Inheritance {
     pub(crate) signed: Facts,
     /// Those that this node has found, and that the root key has not signed yet.
     assumed: Facts,
+    /// The nodes that have signed [`Note::Upgraded`].
+    pub(crate) upgraded: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Default)]
@@ -144,7 +146,7 @@ impl Inheritance {
         self.signed.guests.get(guest).or_else(assumed)
     }
 
-    fn version(&self, id: &ChunkId) -> Option<&Arc<PolicyVersion>> {
+    pub(crate) fn version(&self, id: &ChunkId) -> Option<&Arc<PolicyVersion>> {
         let assumed = || self.assumed.versions.get(id);
         self.signed.versions.get(id).or_else(assumed)
     }
@@ -280,6 +282,10 @@ impl Judge {
             }
             Decision::Inherit(fact) => {
                 index.inherited.signed.add(fact);
+                if let Inherited::RevokedKeys(_) = **fact {
+                    index.departures.push(entry);
+                    self.changes.network_key = true;
+                }
                 self.verdict.is_upgraded |= **fact == Inherited::Complete;
                 self.mark_fact(fact);
             }
@@ -287,8 +293,10 @@ impl Judge {
             | Decision::Assign { .. }
             | Decision::Add { .. }
             | Decision::Remove { .. }
-            | Decision::Own { .. }
-            | Decision::Note(Note::Upgraded) => {}
+            | Decision::Own { .. } => {}
+            Decision::Note(Note::Upgraded) => {
+                index.inherited.upgraded.insert(signer);
+            }
             Decision::Note(_) => index.notes.push(entry),
         }
     }

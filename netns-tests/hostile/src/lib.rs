@@ -246,6 +246,7 @@ impl Hostile {
                 | Output::Zone(_)
                 | Output::AppRecords(_)
                 | Output::Found { .. }
+                | Output::Proofs(_)
                 | Output::Event(_) => {}
             }
         }
@@ -363,6 +364,7 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
         app_records: vec![],
         leases: Leases::default(),
         last_seen: vec![],
+        legacy: <_>::default(),
         rekey_after: REKEY_AFTER,
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: Revisions::OURS,

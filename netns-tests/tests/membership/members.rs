@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use hostile::Hostile;
-use netns_tests::{DEADLINE, Lab, Machine, captured_udp, peer, wait_until};
-use wire::Commitment;
-use wire::record::{Content, Epoch};
+use netns_tests::{DEADLINE, Lab, Machine, captured_udp, wait_until};
 
 /// Long enough for a record to reach every node of a small network.
 const SPREAD: Duration = Duration::from_secs(3);
@@ -23,90 +21,6 @@ fn hostile(machine: &Machine, issuer: &Machine, words: &[&str], count: usize) ->
 
 fn socket_on(machine: &Machine) -> UdpSocket {
     machine.enter(|| UdpSocket::bind("0.0.0.0:41820").expect("the port must be free"))
-}
-
-fn epoch(on: &Machine) -> u64 {
-    on.status()["network"]["epoch"]
-        .as_u64()
-        .expect("a node knows its epoch")
-}
-
-#[test]
-fn an_admin_cannot_replace_the_credentials_of_the_founder() {
-    let lab = Lab::new();
-    let (founder, up, member, _) = lab.pair();
-    let mut admin = hostile(&lab.machine("x"), &founder, &["--role", "admin"], 2);
-    let real = admin.credentials_of(founder.name());
-    let mut claims = real.claims().clone();
-    claims.roles.admin = false;
-    claims.serial += 1 << 20;
-    let own = admin.network.chain.clone();
-    let key = admin.identity.signing.clone();
-    let chain = own
-        .extend(claims, real.binding(), &key)
-        .expect("an admin signs members");
-    admin.publish(&Content::Reissue { chain }, 1);
-    admin.run(SPREAD);
-    assert!(
-        founder.invite(&[]).starts_with("hopmesh1"),
-        "the founder must still be an admin"
-    );
-    member.must_ping(up.v4.into());
-}
-
-#[test]
-fn an_admin_cannot_end_the_rotation_of_the_network_key() {
-    let lab = Lab::new();
-    let [founder, member, leaver] = ["a", "m", "l"].map(|name| lab.machine(name));
-    founder.up();
-    member.join(&founder.invite(&[]));
-    leaver.join(&founder.invite(&[]));
-    let mut admin = hostile(&lab.machine("x"), &founder, &["--role", "admin"], 3);
-    let epoch_of = |number| Epoch {
-        number,
-        commitment: Commitment([7; 32]),
-        nodes: vec![],
-        revocations: 0,
-    };
-    let by = Box::new(admin.network.chain.clone());
-    admin.publish(
-        &Content::Epoch {
-            epoch: epoch_of(u32::MAX),
-            by,
-        },
-        u64::from(u32::MAX),
-    );
-    admin.run(SPREAD);
-    let before = epoch(&founder);
-    founder.json(&["revoke", leaver.name()]);
-    for node in [&founder, &member] {
-        wait_until("a new network key is in use", DEADLINE, || {
-            (epoch(node) > before).then_some(())
-        });
-    }
-    assert_eq!(peer(&member.everybody(), leaver.name())["state"], "revoked");
-}
-
-#[test]
-fn an_admin_cannot_take_the_traffic_of_another_node() {
-    let lab = Lab::new();
-    let (founder, _, member, up) = lab.pair();
-    let mut admin = hostile(&lab.machine("x"), &founder, &["--role", "admin"], 2);
-    let real = admin.credentials_of(member.name());
-    let mut claims = real.claims().clone();
-    claims.noise_key = admin.identity.noise_key();
-    claims.serial += 1 << 20;
-    let own = admin.network.chain.clone();
-    let key = admin.identity.signing.clone();
-    let chain = own
-        .extend(claims, real.binding(), &key)
-        .expect("the claims themselves are a member's");
-    admin.publish(&Content::Reissue { chain }, 1);
-    admin.run(SPREAD);
-    // Sessions survive a change of keys, but a restarted node knows only the keys in its records.
-    founder.kill();
-    founder.up();
-    founder.must_ping(up.v4.into());
 }
 
 /// Maximum number of datagrams that the whole mesh may send to one victim in the first minute.

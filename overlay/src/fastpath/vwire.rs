@@ -50,12 +50,11 @@ pub fn outbound_vwire(
             port.map_or(no_vwire, |port| Outbound::Deliver(Port::Vwire(port)))
         }
         Some(VwireRoute::Peer(position)) => {
-            let row = tables.peer(*position);
-            let Some((row, way)) = row.zip(row.and_then(PeerRoute::to)) else {
+            let Some(way) = tables.peer(*position).and_then(PeerRoute::to) else {
                 return OFFLINE;
             };
             Sealer {
-                is_shaped: way.is_shaped && row.accepts_shaped_vwires,
+                is_shaped: way.is_shaped,
                 way,
                 from,
                 batches,

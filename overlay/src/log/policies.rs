@@ -5,11 +5,11 @@ use super::verb::Verb;
 use crate::members::PROVISIONAL_OFF;
 use crate::node::{BROADCAST_FILE, BROADCAST_ON};
 use crate::open::{ADMISSION, LIMIT};
+use ledger::Action;
 use policy::Comparer;
 use policy::files::{self, RULES};
 use policy::{dns, sso};
 use wire::ChunkId;
-use wire::record::Action;
 
 /// Number of characters of a version's id, as in `hopmesh policy log`.
 const SHORT_ID_LENGTH: usize = 10;

@@ -1,7 +1,7 @@
-//! The types of events that this version writes, and their words.
+//! The types of events and their words.
 
+use ledger::Action;
 use wire::NodeId;
-use wire::record::{Action, Details};
 
 /// Defines [`Verb`]. Each row has the name of a type in the API, which must never
 /// change, and its sentence. In a sentence, `{}` stands for the subject, and `{name}` for a detail.
@@ -90,6 +90,18 @@ verbs! {
     Unknown               "unknown"                "took a decision that this version cannot read",
 }
 
+/// The names and sentences of the types that only events from before the ledger have.
+#[rustfmt::skip]
+const FORMER_VERBS: &[(&str, &str)] = &[
+    ("admitted-provisionally", "admitted {} provisionally"),
+    ("confirmed",              "confirmed {}"),
+    ("refused",                "refused {}, because {reason}"),
+    ("relied",                 "took the word of {admin} for {}"),
+    ("kept",                   "kept {}, which the holder of the root key has signed too"),
+    ("confirmed-revocation",   "confirmed the revocation of {}"),
+    ("kept-revocations",       "kept the revocations by {} in force: {count}"),
+];
+
 /// The detail with the number of a network key. Only programs need it.
 pub(super) const EPOCH: &str = "epoch";
 
@@ -101,20 +113,12 @@ impl Verb {
 
     /// An action that concerns something other than a node.
     pub(super) fn of(self, subject: &str) -> Action {
-        Action {
-            name: self.name().to_owned(),
-            subject: subject.to_owned(),
-            node: None,
-            details: Details::new(),
-        }
+        Action::new(self.name(), subject, None)
     }
 
     /// An action that concerns a node.
     pub(super) fn of_node(self, node: NodeId, name: &str) -> Action {
-        Action {
-            node: Some(node),
-            ..self.of(name)
-        }
+        Action::new(self.name(), name, Some(node))
     }
 
     pub(super) fn name(self) -> &'static str {
@@ -124,7 +128,8 @@ impl Verb {
 
 /// An action in words. Details that its sentence does not mention follow in parentheses.
 pub(super) fn sentence(action: &Action) -> String {
-    let known = VERBS.iter().find(|(name, _)| *name == action.name);
+    let mut verbs = VERBS.iter().chain(FORMER_VERBS);
+    let known = verbs.find(|(name, _)| *name == action.name);
     let template = known.map_or("{}", |(_, template)| template);
     let mut details = action.details.clone();
     details.remove(EPOCH);

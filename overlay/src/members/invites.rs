@@ -31,11 +31,12 @@ impl Members {
             .invites_expiring_after(unix_s.saturating_sub(MEMORY_S))
     }
 
-    /// How an invite has ended, also by a hold or by a record of version 0.2.
+    /// How an invite has ended, also by a hold or before the ledger.
     pub(crate) fn end_of(&self, invite: &Invite) -> Option<InviteEnd> {
-        let in_records = self.importer.is_closed(&invite.terms().id);
+        let before = self.legacy().invites.get(&invite.terms().id);
+        let was_closed = before.is_some_and(|it| it.is_closed);
         let end = self.ledger.end_of_invite(invite);
-        end.or(in_records.then_some(InviteEnd::Cancelled))
+        end.or(was_closed.then_some(InviteEnd::Cancelled))
     }
 
     /// Whether another machine may join with an invite, by this clock in seconds since 1970.

@@ -2,7 +2,7 @@
 
 use ledger::Standing;
 use wire::record::Content;
-use wire::{Admission, Chain, Record, Revision};
+use wire::{Admission, Chain};
 
 use super::invites::is_remembered;
 use super::{Members, has_lease_ended};
@@ -11,20 +11,7 @@ use crate::limits::PENDING_JOINS_MAX;
 impl Members {
     /// Whether we hold a record. A lease ends by our own clock. Other records are forgotten by the
     /// network time, or peers would offer them to us again and again.
-    pub(crate) fn keeps(
-        &self,
-        record: &Record,
-        content: &Content,
-        system_s: u64,
-        network_s: u64,
-    ) -> bool {
-        let body = record.body();
-        if body.kind.is_replaced_by_ledger() {
-            return !self.ledger.verdict().is_upgraded
-                && record.revision() < Revision::NINTH
-                && self.importer.is_kept(&body.owner, content, network_s);
-        }
-
+    pub(crate) fn keeps(&self, content: &Content, system_s: u64, network_s: u64) -> bool {
         if let Content::InviteNote { note, .. } = content {
             let invite = self.ledger.verdict().invites.get(&note.invite);
             return invite.is_some_and(|invite| is_remembered(invite, network_s));
@@ -42,18 +29,13 @@ impl Members {
     /// number of nodes that a former admin or the holder of an invite can invent.
     pub(crate) fn keeps_member_record(&self, chain: &Chain) -> bool {
         let node = chain.claims().node;
-        let is_for_version_0_2 =
-            chain.revision() < Revision::NINTH && !self.ledger.verdict().is_upgraded;
-
         match self.ledger.standing(&node, Some(chain)) {
             _ if node == self.own_id() => true,
             Standing::Member | Standing::Suspended | Standing::Leased => true,
             // An admin may still approve one that its invite has no use for.
             Standing::Pending(invite) => self.rank(chain, invite) < PENDING_JOINS_MAX,
-            Standing::PendingInRecords => self.importer.admits(chain),
             Standing::Undecided => !chain.is_provisional(),
-            // Nodes with version 0.2 hold it, and would send it again and again.
-            Standing::Refused => is_for_version_0_2,
+            Standing::Refused => false,
         }
     }
 }

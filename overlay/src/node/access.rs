@@ -213,11 +213,11 @@ impl Access {
         self.policy.void = ledger.void_versions().collect();
         self.policy.history = history.clone();
 
-        // The version that we wait for may have become void. But version 0.2 has no holds, so its
-        // void rules never give way to the absence of rules.
-        let in_records = members.importer.highest_void_version(ledger);
+        // The version that we wait for may have become void. But one from before the ledger has no
+        // hold, so its rules never give way to the absence of rules.
+        let inherited = members.legacy().policy_number;
         let void = self.policy.void.iter().map(|version| version.header.number);
-        let void = void.chain(in_records.filter(|_| signed.contains_key(RULES)));
+        let void = void.chain(inherited.filter(|_| signed.contains_key(RULES)));
         let latest = history.latest_number();
         self.policy.is_outdated = void.chain(latest).max() < self.required;
         if self.policy.is_outdated {

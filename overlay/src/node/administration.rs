@@ -8,7 +8,6 @@ use crate::log::Log;
 use crate::state::Network;
 use ipnet::IpNet;
 use ledger::{Cause, Item};
-use problem::Warning;
 use std::net::IpAddr;
 use std::time::Instant;
 use wire::NodeId;
@@ -113,22 +112,6 @@ impl Node {
         let mut prefixes = claims.exclusive_prefixes();
         prefixes.retain(|prefix| self.members().owner(*prefix).is_none());
         prefixes
-    }
-
-    /// The members that still run version 0.2, ordered by name.
-    #[must_use]
-    pub fn old_machines(&self) -> Vec<Name> {
-        let old = self.membership.old_members(&self.transport.peers);
-        let mut names: Vec<Name> = old.map(|claims| claims.name.clone()).collect();
-        names.sort();
-        names
-    }
-
-    /// The warning that machines with version 0.2 ignore new decisions, if there are any.
-    #[must_use]
-    pub fn upgrade_warnings(&self) -> Vec<Warning> {
-        let machines: Vec<String> = self.old_machines().iter().map(Name::to_string).collect();
-        Vec::from_iter((!machines.is_empty()).then_some(Warning::DecisionIgnored { machines }))
     }
 
     /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new

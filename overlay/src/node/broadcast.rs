@@ -17,7 +17,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 use wire::limiter::Window;
 use wire::packet::Packet;
-use wire::{Claims, NodeId, Revision};
+use wire::{Claims, NodeId};
 
 /// The file of the policy that switches broadcast on.
 pub(crate) const BROADCAST_FILE: &str = "broadcast";
@@ -138,9 +138,7 @@ impl BroadcastCommands<'_> {
         let peers = &self.node.transport.peers;
         let members = self.node.routes_in_use().broadcast_peers.keys();
         let members = members.filter_map(|position| peers.get(&peers.at(*position)?));
-        let members = members
-            .filter(is_reachable)
-            .filter(|peer| !self.node.broadcast().predates_broadcast(peer));
+        let members = members.filter(is_reachable);
         let allowed = members.filter(|peer| self.node.broadcast().release_copy(&head, peer));
         let receivers: Vec<NodeId> = allowed.map(|peer| peer.node).collect();
 
@@ -222,9 +220,8 @@ impl BroadcastCommands<'_> {
             let ready = receivers
                 .extract_if(.., is_ready)
                 .filter_map(|node| peers.get(&node));
-            let current = ready.filter(|peer| peer.revision() >= Some(Revision::SEVENTH));
             // The policy may have changed while the packet waited.
-            let allowed = current.filter(|peer| self.node.broadcast().release_copy(head, peer));
+            let allowed = ready.filter(|peer| self.node.broadcast().release_copy(head, peer));
             let peers: Vec<usize> = allowed.map(|peer| peer.position).collect();
 
             if !peers.is_empty() {
@@ -267,13 +264,6 @@ impl BroadcastQueries<'_> {
     pub fn is_broadcast_partial(self) -> bool {
         self.takes_part_in_broadcast()
             && self.node.members().invited_count() > BROADCAST_DIALLED_MAX + 1
-    }
-
-    /// Whether a peer is known to be too old. The revision of a session takes precedence.
-    fn predates_broadcast(self, peer: &Peer) -> bool {
-        let advertised = || self.node.access().advertised_revision(peer.node);
-        let revision = peer.revision().or_else(advertised);
-        revision.is_some_and(|revision| revision < Revision::SEVENTH)
     }
 
     /// Whether a peer may see a packet. If so, the filters may accept its replies from now on.

@@ -24,7 +24,6 @@ use super::Node;
 use super::naming::Naming;
 use crate::limits::{ADMIN_DAYS_MAX, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
 use crate::members::Members;
-use crate::peer::Peer;
 use crate::peers::Peers;
 use ed25519_dalek::SigningKey;
 use ledger::AuthorityTerms;
@@ -33,7 +32,7 @@ use std::time::Instant;
 use store::{Leaf, Store};
 use wire::certificate::{CertificateMessage, Refusal, Subject};
 use wire::limiter::TokenBucket;
-use wire::{Claims, Name, NodeId, Revision, Shard};
+use wire::{Claims, Name, NodeId, Shard};
 
 /// The commands and inputs for HTTPS certificates, from [`Node::certificates_mut`].
 pub struct CertificatesCommands<'a> {
@@ -292,21 +291,17 @@ impl Context<'_> {
                 .any(|service| service.name == *name)
     }
 
-    /// The connected invited members that understand requests for certificates. Each may have the
-    /// CA.
-    fn capable_peers(&self) -> Vec<NodeId> {
-        let is_capable = |peer: &&Peer| {
-            peer.revision() >= Some(Revision::SIXTH) && !self.members.is_public(&peer.node)
-        };
+    /// The connected invited members. Each may have the CA.
+    fn invited_peers(&self) -> Vec<NodeId> {
         self.peers
             .connected()
-            .filter(is_capable)
+            .filter(|peer| !self.members.is_public(&peer.node))
             .map(|peer| peer.node)
             .collect()
     }
 
-    fn capable_admins(&self) -> Vec<NodeId> {
-        self.capable_peers()
+    fn connected_admins(&self) -> Vec<NodeId> {
+        self.invited_peers()
             .into_iter()
             .filter(|node| self.members.is_admin(node))
             .collect()

@@ -69,7 +69,7 @@ use std::time::Instant;
 use sync::Sync;
 use wire::control::Message;
 use wire::record::{Content, Key};
-use wire::{Kind, Name, NodeId, Record, Revision};
+use wire::{Kind, Name, NodeId, Record};
 
 /// The commands and inputs for application records and lookups, from [`Node::directory_mut`].
 pub struct DirectoryCommands<'a> {
@@ -100,10 +100,7 @@ pub(super) enum DirectoryOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },
     /// Apply the content of a new record that cannot be withdrawn. It may still expire.
-    Changed {
-        content: Box<Content>,
-        is_lease: bool,
-    },
+    Changed { content: Box<Content> },
     /// Apply a lease that has become the latest for its key. It may have to be written even if it
     /// changes no names.
     LeaseChanged {
@@ -154,8 +151,6 @@ pub(super) struct Directory {
     /// The lowest sequence of this run.
     first_sequence: u64,
     started: Instant,
-    /// The highest protocol revision that this node speaks.
-    revision: Revision,
     /// Whether this node is shutting down.
     is_closing: bool,
     peers: DirectoryPeers,
@@ -176,11 +171,9 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// An empty directory of a node whose highest protocol revision is `revision`. Up to
-    /// `full_replication_max` sharded records, the node holds all of them.
+    /// An empty directory. Up to `full_replication_max` sharded records, it holds all of them.
     pub(super) fn new(
         identity: &Identity,
-        revision: Revision,
         full_replication_max: usize,
         app_records: Vec<OwnAppRecord>,
         random: &mut Random,
@@ -192,7 +185,6 @@ impl Directory {
             signing: identity.signing.clone(),
             first_sequence: (identity.starts << 32) + identity.head_start_s,
             started: now,
-            revision,
             is_closing: false,
             peers: DirectoryPeers::new(own),
             registry: Registry::of_node(own, full_replication_max),

@@ -5,7 +5,7 @@
 //! poll_output ─▶ messages to send, records to publish, files to write, changes
 //! ```
 //!
-//! * `entries` writes and exchanges entries, and `upgrade` takes over the records of version 0.2.
+//! * `entries` writes and exchanges entries, and `legacy` takes over the decisions from before the ledger.
 //!   `doubt` recovers from entries that were lost on disk.
 //! * `status` decides who gets a session, and `waiting` lists those that need an approval.
 //!   `selection` finds machines by name.
@@ -31,6 +31,7 @@ mod invite_list;
 mod invites;
 mod issuer;
 mod lease;
+mod legacy;
 mod link_relay;
 mod login;
 mod machines;
@@ -45,7 +46,6 @@ mod setbacks;
 mod signing;
 mod status;
 mod successor;
-mod upgrade;
 mod waiting;
 
 pub(super) use invites::{is_promised, taken};
@@ -68,6 +68,7 @@ use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
 use issuer::IssuerState;
 use ledger::Changes;
+use minicbor::bytes::ByteVec;
 use nat::{Remote, Topology};
 use registry::Registry;
 use renaming::WantedName;
@@ -79,7 +80,7 @@ use wire::EntryId;
 use wire::control::Message;
 use wire::login::LoginCall;
 use wire::record::{Content, Key};
-use wire::{Candidate, InviteId, Name, NodeId, NoisePublicKey, Record};
+use wire::{Candidate, InviteId, Name, NodeId, NoisePublicKey};
 
 /// The state of the other components, as far as membership reads it.
 pub(super) struct Context<'a> {
@@ -112,8 +113,8 @@ pub(super) enum MembershipOutput {
     NeedSession(NodeId),
     /// Sign a record with the next sequence and publish it.
     Publish { content: Box<Content>, key: Key },
-    /// Send a record to a peer.
-    SendRecord { to: NodeId, record: Box<Record> },
+    /// Verify these proofs; see [`super::Output::Proofs`].
+    Proofs(Vec<ByteVec>),
     /// Write this state file now.
     Write(StateFile),
     /// Write this state file at the latest at this time.
@@ -183,7 +184,7 @@ pub(super) struct Membership {
     loans: root_key::Loans,
     /// The changes that wait for their entries to be saved.
     root_key_changes: Vec<root_key::RootKeyChange>,
-    upgrade: upgrade::Upgrade,
+    proofs: legacy::ProofExchange,
     epochs: Epochs,
     admissions: admission::Admissions,
     /// The latest first.
@@ -200,7 +201,11 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
-        let members = Members::new(params.network.clone(), &params.ledger);
+        let members = Members::new(
+            params.network.clone(),
+            &params.ledger,
+            params.legacy.clone(),
+        );
         Self {
             addresses: status::addresses_of(members.own()),
             members,
@@ -219,7 +224,7 @@ impl Membership {
             entries: entries::Entries::new(random.u32()),
             loans: root_key::Loans::default(),
             root_key_changes: vec![],
-            upgrade: upgrade::Upgrade::new(params.revisions),
+            proofs: legacy::ProofExchange::default(),
             epochs: Epochs::default(),
             admissions: admission::Admissions::default(),
             link_joiners: VecDeque::new(),
@@ -253,8 +258,8 @@ impl Membership {
         self.invites.iter().find(|issued| issued.id == *id)
     }
 
-    /// The MAC keys of all invites whose joiners may send us enrolments: our own, the replicated
-    /// ones, and those that we relay for.
+    /// The MAC keys of all invites whose joiners may send us enrolments: our own, and the
+    /// replicated ones.
     pub(super) fn invite_keys(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
         // Each snapshot needs all keys, so they are derived only until their note is published.
         let own = self.invites.iter().map(|issued| {
@@ -272,7 +277,7 @@ impl Membership {
             .into_iter()
             .flatten();
         let known = known.filter_map(|(entry, key)| Some((invites.get(entry)?.terms().id, *key)));
-        own.chain(known).chain(self.relayed_invites()).chain(link)
+        own.chain(known).chain(link)
     }
 
     /// Notes the node names in the rules of the policy.
@@ -301,8 +306,7 @@ impl Membership {
         self.run_exchange(context);
         self.run_epochs(context);
         self.run_renaming(context, now);
-        self.notify_relaying_members(context, now);
-        self.forget_relayed_invites(now);
+        self.relay.forget(now);
         if now >= self.next_review {
             self.next_review = now + REVIEW_INTERVAL;
             self.review(context);
@@ -327,7 +331,7 @@ impl Membership {
         self.forget_notes(context);
         self.find_stand_ins(context, context.now);
         self.review_network_key(context);
-        if self.is_admin() && !self.upgrade.is_disabled {
+        if self.is_admin() {
             self.review_duties(context);
         }
         self.push(MembershipOutput::Review);

@@ -128,6 +128,8 @@ pub enum Output {
         /// of its shard has answered.
         zone: Option<Arc<Zone>>,
     },
+    /// Verify these proofs of decisions from before the ledger, with [`super::Node::extend_legacy`].
+    Proofs(Vec<minicbor::bytes::ByteVec>),
     /// A state change, for the log.
     Event(Event),
     /// Nothing to do until the deadline.

@@ -37,7 +37,6 @@ mod handshake;
 mod indices;
 mod keepalive;
 mod link_state;
-mod older_peers;
 pub(super) mod path_mtu;
 mod ping;
 mod punching;

@@ -20,7 +20,7 @@ use std::net::Ipv6Addr;
 use std::time::{Duration, Instant};
 use wire::credential::CLOCK_SKEW_S;
 use wire::record::Sighting;
-use wire::{GuestKey, NodeId, Revision};
+use wire::{GuestKey, NodeId};
 use zeroize::Zeroizing;
 
 /// The commands and inputs for the list of machines, from [`Node::presence_mut`].
@@ -188,9 +188,6 @@ impl PresenceQueries<'_> {
         match reports.guests.get(&(guest.host, guest.key)) {
             Some(None) => (Some(is_host_online), host.last_seen_s),
             Some(seen_s) => (Some(false), *seen_s),
-            None if is_host_online && self.revision_of(&guest.host) < Some(Revision::SIXTH) => {
-                (None, None)
-            }
             None => (Some(false), None),
         }
     }

@@ -38,14 +38,13 @@ impl Node {
     /// [`CommandError`]; the state is unchanged.
     pub fn promote(&mut self, selector: &str, now: Instant) -> Result<RoleChange, CommandError> {
         let claims = self.select_promotable(selector)?;
-        let mut change = RoleChange::new(Selected::from(&claims), !claims.roles.admin);
+        let change = RoleChange::new(Selected::from(&claims), !claims.roles.admin);
         if change.is_changed {
             self.command(
                 |membership, context| membership.promote(claims.node, context),
                 now,
             )?;
             self.assign_pools(now);
-            change.warnings = self.upgrade_warnings();
         }
         Ok(change)
     }
@@ -60,8 +59,7 @@ impl Node {
             return Ok(RoleChange::new(Selected::from(&claims), false));
         }
 
-        let mut change = self.end_of_admin(Selected::from(&claims));
-        change.warnings.extend(self.upgrade_warnings());
+        let change = self.end_of_admin(Selected::from(&claims));
         self.command(
             |membership, context| membership.demote(claims.node, context),
             now,
@@ -150,16 +148,13 @@ impl Node {
         if self.is_gone(&node) {
             return Ok(RoleChange::new(selected, false));
         }
-        let mut change = if self.membership.needs_end(&node) {
+        let change = if self.membership.needs_end(&node) {
             self.end_of_admin(selected)
         } else {
             RoleChange::new(selected, true)
         };
 
         self.command(|membership, context| membership.revoke(node, context), now)?;
-        if !self.membership.tells_version_0_2_of(&node) {
-            change.warnings.extend(self.upgrade_warnings());
-        }
         Ok(change)
     }
 

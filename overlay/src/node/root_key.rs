@@ -85,7 +85,7 @@ impl Node {
     pub fn use_lent_root_key(&mut self, now: Instant) {
         if self.membership.keep_root_key_for_duties(now) {
             self.renew_intermediates(now);
-            self.review_upgrade(now);
+            self.review_legacy(now);
             self.assign_pools(now);
         }
     }

@@ -168,12 +168,11 @@ impl Sessions {
     /// When to rekey the current session.
     pub(crate) fn rekey(&self, rekey_after: Duration) -> Option<Instant> {
         let held = self.current.as_ref()?;
-        let has_exchanges = held.terms.revision >= Revision::THIRD;
-        let delay = match held.session.role {
-            // Usually, the ML-KEM exchange has already led to a new session by then.
-            _ if held.terms.leads => EXCHANGE_TIME,
-            Role::Initiator if !has_exchanges => Duration::ZERO,
-            Role::Initiator | Role::Responder => RESPONDER_REKEY_DELAY,
+        // Usually, the ML-KEM exchange has already led to a new session by then.
+        let delay = if held.terms.leads {
+            EXCHANGE_TIME
+        } else {
+            RESPONDER_REKEY_DELAY
         };
         Some(held.rekey(rekey_after) + delay)
     }

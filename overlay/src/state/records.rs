@@ -1,8 +1,7 @@
 //! The records on disk: a sequence of CBOR items (RFC 8742), so that a change is appended.
 //!
-//! The file begins with an array of records, which is all that version 0.2 writes. A byte string
-//! after it is a record, and replaces the one with the same key. A number is the hash of a key
-//! whose record was removed.
+//! The file begins with an array of records. A byte string after it is a record, and replaces the
+//! one with the same key. A number is the hash of a key whose record was removed.
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 use crate::limits::sequence_life;
 use std::time::Instant;
 use wire::record::Key;
-use wire::{Kind, NodeId, Record, Revision};
+use wire::{Kind, NodeId, Record};
 
 /// The entry of a key.
 #[derive(Debug, Clone)]
@@ -82,9 +82,8 @@ impl Entry {
     ///
     /// If two keys have the same hash, the one with the shorter name wins, whatever the sequences.
     /// Otherwise, an attacker could try versions of its own service until the hash collides with
-    /// another owner's record, and replace that record. The protocol revision of the kind takes
-    /// precedence over the name, with earlier ones first: the records that a node holds must not
-    /// depend on kinds that it does not know.
+    /// another owner's record, and replace that record. Application records, whose names
+    /// programs choose freely, lose to all others.
     pub(crate) fn outranks(&self, other: &Self) -> bool {
         if self.rank() != other.rank() {
             return self.rank() < other.rank();
@@ -100,9 +99,9 @@ impl Entry {
     }
 
     /// Sort key for two keys with the same hash; the lower one wins.
-    fn rank(&self) -> (Revision, usize, Kind, NodeId, &str) {
+    fn rank(&self) -> (bool, usize, Kind, NodeId, &str) {
         let (kind, owner, name) = self.key_parts();
-        (kind.revision(), name.len(), kind, owner, name)
+        (kind.is_of_application(), name.len(), kind, owner, name)
     }
 }
 

@@ -54,7 +54,7 @@ impl Registry {
     /// Adds a record to the digests and to the index of common records, or removes it again.
     pub(super) fn toggle(&mut self, hash: u64, record: &Record) {
         let is_soft = self.is_soft_state(record);
-        self.revision_digests.toggle(hash, record, is_soft);
+        self.digests.toggle(hash, record, is_soft);
         if !is_soft && !self.common.insert(hash) {
             self.common.remove(&hash);
         }

@@ -8,8 +8,6 @@ use wire::control::{DIGESTS_MAX, HAVE_ENTRIES_MAX, Message, RangeDigest, WANT_KE
 use wire::datagram::{OVERHEAD, SLOW_LENGTH_MAX};
 use wire::record::Body;
 
-const NEWEST: Revision = Revision::CURRENT;
-
 /// About two thirds of the records, in random order.
 fn some_of(rng: &mut SplitMix64, pool: &[Record]) -> Vec<Record> {
     let mut some: Vec<Record> = pool.iter().filter(|_| rng.below(3) != 0).cloned().collect();
@@ -37,7 +35,7 @@ fn record(kind: Kind, owner: u8, name: &str, sequence: u64, payload: &[u8]) -> R
 fn pool(rng: &mut SplitMix64, twice: bool) -> Vec<Record> {
     let mut pool = Vec::new();
     for owner in 1..=4 {
-        for kind in [Kind::Member, Kind::Revocation] {
+        for kind in [Kind::Member, Kind::InviteNote] {
             for name in ["", "a", "b", "c"] {
                 for sequence in 0..rng.below(3) as u64 {
                     pool.push(record(kind, owner, name, sequence, b"x"));
@@ -116,12 +114,12 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
         age_s: None,
     };
     if let Message::Digests { bits, ranges } = &message {
-        let answers = registry.compare_digests(*bits, ranges, NEWEST);
+        let answers = registry.compare_digests(*bits, ranges, Audience::ALL);
         assert!(answers.len() <= DIGESTS_ANSWERS_MAX);
         return answers;
     }
     if let Message::Have { from, to, entries } = &message {
-        let Difference { newer, wanted } = registry.compare(*from, *to, entries, NEWEST);
+        let Difference { newer, wanted } = registry.compare(*from, *to, entries, Audience::ALL);
         assert!(newer.len() <= NEWER_RECORDS_MAX && wanted.len() <= WANT_KEYS_MAX);
         let want = (!wanted.is_empty()).then_some(Message::Want { keys: wanted });
         return newer.iter().map(send).chain(want).collect();
@@ -140,7 +138,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
 /// Returns the number of datagrams.
 fn sync_once(a: &mut Registry, b: &mut Registry) -> usize {
     let mut sent = 0;
-    let mut to_b = a.summary(Shard::WHOLE, NEWEST);
+    let mut to_b = a.summary(Shard::WHOLE, Audience::ALL);
     while !to_b.is_empty() {
         let to_a: Vec<Message> = to_b
             .iter()
@@ -181,7 +179,7 @@ fn many(_: Kind) -> Quota {
 /// `count` records of one owner.
 fn many_records(count: u32) -> Vec<Record> {
     (0..count)
-        .map(|n| record(Kind::Revocation, 1, &n.to_string(), 1, b""))
+        .map(|n| record(Kind::InviteNote, 1, &n.to_string(), 1, b""))
         .collect()
 }
 
@@ -276,7 +274,7 @@ fn one_difference_among_many_is_found_in_a_few_datagrams() {
     // Enough records to need three steps, as a hundred thousand do.
     let mut a = filled(many, many_records(20_000));
     let mut b = a.clone();
-    let newer = record(Kind::Revocation, 1, "77", 2, b"");
+    let newer = record(Kind::InviteNote, 1, "77", 2, b"");
     let _ = insert(&mut b, newer.clone());
     let sent = sync_once(&mut a, &mut b);
     assert_eq!(
@@ -284,7 +282,7 @@ fn one_difference_among_many_is_found_in_a_few_datagrams() {
         (Some(&newer), b.digest())
     );
     assert!(sent <= 6, "{sent}");
-    let _ = insert(&mut a, record(Kind::Revocation, 1, "new", 1, b""));
+    let _ = insert(&mut a, record(Kind::InviteNote, 1, "new", 1, b""));
     assert!(sync_once(&mut a, &mut b) <= 6);
     assert_eq!(a.digest(), b.digest());
 }
@@ -297,20 +295,21 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
             from: 0,
             to: u64::MAX,
             entries,
-        } = registry.summary(Shard::WHOLE, NEWEST).remove(0)
+        } = registry.summary(Shard::WHOLE, Audience::ALL).remove(0)
         else {
             panic!("{count}")
         };
         assert_eq!(entries.len(), count);
         assert!(entries.is_sorted_by(|a, b| a.key < b.key));
         assert_eq!(
-            registry.compare(0, u64::MAX, &entries, NEWEST),
+            registry.compare(0, u64::MAX, &entries, Audience::ALL),
             Difference::default(),
             "equal registries must have no difference"
         );
     }
     let registry = filled(many, many_records(2000));
-    let Message::Digests { bits: 4, ranges } = registry.summary(Shard::WHOLE, NEWEST).remove(0)
+    let Message::Digests { bits: 4, ranges } =
+        registry.summary(Shard::WHOLE, Audience::ALL).remove(0)
     else {
         panic!("a large registry must send digests")
     };
@@ -319,13 +318,13 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
         registry.digest()
     );
     assert_eq!(
-        registry.compare_digests(4, &ranges, NEWEST),
+        registry.compare_digests(4, &ranges, Audience::ALL),
         [],
         "equal registries must have no difference"
     );
     let mut other = ranges.clone();
     other[3].digest ^= 1;
-    let answers = registry.compare_digests(4, &other, NEWEST);
+    let answers = registry.compare_digests(4, &other, Audience::ALL);
     let [
         Message::Digests {
             bits: 8,
@@ -347,7 +346,7 @@ fn small_registries_send_full_summaries_and_large_ones_only_differences() {
             prefix: hash >> (64 - bits),
             digest: 5,
         };
-        let answers = registry.compare_digests(bits, &[wrong], NEWEST);
+        let answers = registry.compare_digests(bits, &[wrong], Audience::ALL);
         assert!(matches!(&answers[..], [Message::Have { entries, .. }] if entries[0].key == hash));
     }
 }
@@ -357,26 +356,31 @@ fn malformed_digests_are_harmless() {
     let registry = filled(many, many_records(100));
     let wrong = |prefix| RangeDigest { prefix, digest: 5 };
     assert_eq!(
-        registry.compare_digests(4, &[wrong(16), wrong(u64::MAX)], NEWEST),
+        registry.compare_digests(4, &[wrong(16), wrong(u64::MAX)], Audience::ALL),
         [],
         "invalid ranges must be ignored"
     );
-    assert_eq!(registry.compare_digests(255, &[wrong(0)], NEWEST), []);
-    assert_eq!(registry.compare_digests(5, &[wrong(0)], NEWEST), []);
     assert_eq!(
-        registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX + 1], NEWEST),
+        registry.compare_digests(255, &[wrong(0)], Audience::ALL),
+        []
+    );
+    assert_eq!(registry.compare_digests(5, &[wrong(0)], Audience::ALL), []);
+    assert_eq!(
+        registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX + 1], Audience::ALL),
         [],
         "an oversized list of digests must be ignored"
     );
-    let answers = registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX], NEWEST);
+    let answers = registry.compare_digests(4, &vec![wrong(1); DIGESTS_MAX], Audience::ALL);
     assert_eq!(answers.len(), DIGESTS_ANSWERS_MAX);
     assert_eq!(
-        registry.compare_digests(0, &[wrong(0)], NEWEST).len(),
+        registry
+            .compare_digests(0, &[wrong(0)], Audience::ALL)
+            .len(),
         1,
         "a digest of the whole range must be answered"
     );
     assert!(matches!(
-        registry.compare_digests(64, &[wrong(7)], NEWEST)[..],
+        registry.compare_digests(64, &[wrong(7)], Audience::ALL)[..],
         [Message::Have { from: 7, to: 7, .. }]
     ));
 }
@@ -389,13 +393,13 @@ fn malformed_summaries_are_harmless() {
     let entry = |key, sequence| HaveEntry { key, sequence };
     let nothing = Difference::default();
     assert_eq!(
-        registry.compare(u64::MAX, 0, &[entry(hash, 9)], NEWEST),
+        registry.compare(u64::MAX, 0, &[entry(hash, 9)], Audience::ALL),
         nothing,
         "a reversed range must be ignored"
     );
     let many = vec![entry(1, 1); HAVE_ENTRIES_MAX + 1];
     assert_eq!(
-        registry.compare(0, u64::MAX, &many, NEWEST),
+        registry.compare(0, u64::MAX, &many, Audience::ALL),
         nothing,
         "an oversized summary must be ignored"
     );
@@ -404,17 +408,22 @@ fn malformed_summaries_are_harmless() {
             hash,
             hash,
             &[entry(hash, 5), entry(hash.wrapping_add(1), 9)],
-            NEWEST
+            Audience::ALL
         ),
         nothing
     );
     assert_eq!(
-        registry.compare(0, u64::MAX, &[entry(hash, 5), entry(hash, 4)], NEWEST),
+        registry.compare(
+            0,
+            u64::MAX,
+            &[entry(hash, 5), entry(hash, 4)],
+            Audience::ALL
+        ),
         nothing,
         "duplicate and unsorted entries must be ignored"
     );
     let unsorted = [entry(hash, 4), entry(3, 1), entry(2, 1), entry(3, 1)];
-    let difference = registry.compare(0, u64::MAX, &unsorted, NEWEST);
+    let difference = registry.compare(0, u64::MAX, &unsorted, Audience::ALL);
     assert_eq!(
         difference,
         Difference {
@@ -482,7 +491,7 @@ fn a_forgotten_record_leaves_no_state() {
 
 #[test]
 fn a_flood_of_one_kind_leaves_the_others_alone() {
-    let revocation = record(Kind::Revocation, 4, "z", 1, b"");
+    let revocation = record(Kind::InviteNote, 4, "z", 1, b"");
     let mut registry = filled(tight, [revocation.clone()]);
     let mut refusals = Vec::new();
     for owner in 1..=4 {
@@ -501,7 +510,7 @@ fn a_flood_of_one_kind_leaves_the_others_alone() {
     assert_eq!(registry.len(), 5 + 1);
     assert_eq!(registry.get(&revocation.key()), Some(&revocation));
     assert!(
-        quota(Kind::Revocation).per_owner >= 4096,
+        quota(Kind::InviteNote).per_owner >= 4096,
         "an admin can revoke every peer"
     );
 }
@@ -518,7 +527,7 @@ fn rounds_with_refusals(
     for round in 1..=200 {
         full.begin_round();
         empty.begin_round();
-        let mut to_full = empty.summary(Shard::WHOLE, NEWEST);
+        let mut to_full = empty.summary(Shard::WHOLE, Audience::ALL);
         while let Some(message) = to_full.pop() {
             for answer in consume(&mut full, message) {
                 let is_refused = matches!(&answer, Message::Record { bytes, .. }
@@ -573,7 +582,7 @@ fn between(ends: [(u8, bool); 2]) -> Audience {
     };
     Audience {
         ends: Some(ends.map(end)),
-        ..NEWEST.into()
+        ..Audience::ALL
     }
 }
 

@@ -100,6 +100,7 @@ pub(crate) fn node(seed: u8) -> Node {
         app_records: vec![],
         leases: overlay::state::Leases::default(),
         last_seen: vec![],
+        legacy: <_>::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: wire::Revisions::OURS,
@@ -152,6 +153,7 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
             | Output::Guests(_)
             | Output::Beacon(_)
             | Output::Dht(_)
+            | Output::Proofs(_)
             | Output::Event(_) => {}
         }
     }

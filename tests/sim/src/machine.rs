@@ -373,6 +373,7 @@ impl Machine {
             identity,
             rekey_after: self.rekey_after,
             suites: self.suites.clone(),
+            legacy: <_>::default(),
             revisions: Revisions::OURS,
             full_replication_max: self.full_replication_max,
             hop: overlay::HopParams::default(),

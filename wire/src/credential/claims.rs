@@ -4,7 +4,7 @@ use crate::EntryId;
 use crate::address::{ipv6_address, ipv6_prefix, parse_prefix, prefix_bytes};
 use crate::invite::InviteProof;
 use crate::packet::Forbidden;
-use crate::{Name, NetworkId, NodeId, NoisePublicKey, Revision};
+use crate::{Name, NetworkId, NodeId, NoisePublicKey};
 use coset::cbor::Value;
 use coset::cwt::{ClaimName, ClaimsSet, ClaimsSetBuilder, Timestamp};
 use coset::{CborSerializable, RegisteredLabelWithPrivate};
@@ -52,13 +52,12 @@ pub struct Roles {
     /// How the node became a member.
     pub admission: Admission,
     /// Is a member only while it renews its member record. Neither an admin nor a public member can
-    /// be ephemeral. Since [`Revision::SIXTH`].
+    /// be ephemeral.
     pub is_ephemeral: bool,
     /// No admin has confirmed the node yet. This follows from the form of its
     /// [chain](crate::Chain::provisional), and is not encoded.
     pub is_provisional: bool,
-    /// The credential only opens sessions, and the ledger decides the rest. Since
-    /// [`Revision::NINTH`].
+    /// The credential only opens sessions, and the ledger decides the rest.
     pub needs_ledger: bool,
 }
 
@@ -161,10 +160,9 @@ pub struct Claims {
     /// When the node joined, in seconds since 1970. For a public member, when it got its lease; for
     /// an ephemeral one, when it got its name and address.
     pub not_before_s: u64,
-    /// End of a public member's lease, in seconds since 1970. For invited members, only nodes
-    /// before [`crate::Revision::FIFTH`] enforce it.
+    /// End of a public member's lease, in seconds since 1970. It has no effect for invited members.
     pub expires_s: u64,
-    /// The invite of an ephemeral member. Since [`Revision::NINTH`]. Most members have none, so it is
+    /// The invite of an ephemeral member. Most members have none, so it is
     /// boxed.
     pub invite: Option<Box<LeasedInvite>>,
 }
@@ -176,17 +174,6 @@ impl Claims {
     pub fn ipv6(&self) -> Ipv6Addr {
         self.kept_ipv6
             .unwrap_or_else(|| ipv6_address(&self.network, &self.node))
-    }
-
-    /// The lowest protocol revision that can read these claims.
-    pub(super) fn revision(&self) -> Revision {
-        if self.roles.needs_ledger || self.invite.is_some() {
-            Revision::NINTH
-        } else if self.roles.is_ephemeral || self.roles.is_provisional {
-            Revision::SIXTH
-        } else {
-            Revision::FIRST
-        }
     }
 
     /// Rank among nodes that claim the same name or address: the lowest keeps it.

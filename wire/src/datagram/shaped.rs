@@ -1,5 +1,4 @@
-//! Datagrams of shaped traffic, and the reports that answer them. Since
-//! [`crate::Revision::EIGHTH`].
+//! Datagrams of shaped traffic, and the reports that answer them.
 //!
 //! The counter has four bytes here, and the [`ShapedHeader`] takes the six bytes that this leaves.
 //! So shaping does not change the MTU. The first byte is that of data, so hops of earlier revisions
@@ -53,8 +52,7 @@ pub enum ShapedContent {
     ChecksumOffloaded = 2,
     /// A [`Report`].
     Report = 3,
-    /// A [`super::VwirePrefix`], and a packet or frame of a virtual wire. Since
-    /// [`crate::Revision::NINTH`].
+    /// A [`super::VwirePrefix`], and a packet or frame of a virtual wire.
     Vwire = 4,
 }
 

@@ -87,8 +87,7 @@ impl VwirePrefix {
     }
 }
 
-/// The header of a wire's datagram. The cipher authenticates all of it. Since
-/// [`crate::Revision::FOURTH`].
+/// The header of a wire's datagram. The cipher authenticates all of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VwireHeader {
     /// The session, and a counter below 2^48.

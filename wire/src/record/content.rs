@@ -1,17 +1,11 @@
 //! The content of each kind of record. `payload.rs` encodes and checks it.
 
-use super::InviteNote;
 use super::{
-    AdvertisedRoute, AppRecordName, Body, InviteFact, Key, Lease, LogEntry, LogSeal, Record,
-    RecordError,
+    AdvertisedRoute, AppRecordName, Body, ForwardingFault, InviteNote, Key, Lease, MachineReport,
+    Record, RecordError, Sighting,
 };
-use super::{ForwardingFault, MachineReport, RemovedGuest, Sighting};
-use crate::policy::PolicyChunk;
 use crate::service::{Protocol, Sharing, Version};
-use crate::{
-    Candidate, Chain, ChunkId, Commitment, Endpoint, GuestKey, InviteId, Name, NatProfile, NodeId,
-    Revision,
-};
+use crate::{Candidate, Chain, ChunkId, Endpoint, GuestKey, Name, NatProfile, NodeId, Revision};
 use ed25519_dalek::SigningKey;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -26,6 +20,10 @@ pub const GRANT_DELAY_S: u64 = 3;
 
 /// The validated content of a record. The reader must check whether the lease of a public member
 /// has ended.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "members are the most frequent records"
+)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Content {
     /// A member's credentials and candidates.
@@ -34,22 +32,6 @@ pub enum Content {
         chain: Chain,
         /// Where the member may be reached.
         candidates: Vec<Candidate>,
-    },
-    /// The revocation of a node.
-    Revocation {
-        /// The revoked node.
-        node: NodeId,
-        /// Credentials of the node that signed the revocation: the revoked node itself, or an
-        /// admin.
-        by: Box<Chain>,
-        /// Whether the root key has signed the revocation too. Without it, an admin cannot revoke
-        /// another admin.
-        by_root: bool,
-    },
-    /// New credentials for a node.
-    Reissue {
-        /// The credentials.
-        chain: Chain,
     },
     /// A node's links to other nodes, and its functions for them.
     LinkState {
@@ -82,21 +64,6 @@ pub enum Content {
         name: Name,
         /// The other nodes that may publish instances under this name.
         sharing: Sharing,
-    },
-    /// A new network secret exists.
-    Epoch {
-        /// The epoch of the secret.
-        epoch: Epoch,
-        /// Credentials of the admin that started the epoch.
-        by: Box<Chain>,
-    },
-    /// A part of a version of the access policy.
-    Policy {
-        /// The part.
-        chunk: PolicyChunk,
-        /// Credentials of the admin that publishes it: the version's author, or the admin that
-        /// revoked the author.
-        by: Box<Chain>,
     },
     /// The versions of the access policy that a node applies.
     PolicyReport {
@@ -137,21 +104,6 @@ pub enum Content {
         /// At most [`super::PAGE_SIGHTINGS_MAX`] observations.
         sightings: Vec<Sighting>,
     },
-    /// An admin's removal of a guest.
-    GuestRemoval {
-        /// The guest.
-        guest: RemovedGuest,
-        /// Credentials of the admin.
-        by: Box<Chain>,
-    },
-    /// The demotion of an admin, signed by the root key.
-    Demotion {
-        /// The node's admin credentials are void up to and including this serial, with everything
-        /// that they have signed.
-        serial: u64,
-        /// The node's credentials as a member.
-        chain: Chain,
-    },
     /// An attestation that a node was the first to claim a service name.
     Attestation {
         /// The node that signed the attestation. The reader must check that it is an admin.
@@ -190,25 +142,6 @@ pub enum Content {
         value: Vec<u8>,
         /// Whether the record expires unless the program renews it.
         is_leased: bool,
-    },
-    /// The end of a former admin's log.
-    LogSeal {
-        /// The seal.
-        seal: LogSeal,
-    },
-    /// An entry in the log of the record's owner. The reader must check that it is or was an admin.
-    LogEntry {
-        /// The entry.
-        entry: LogEntry,
-    },
-    /// A fact about an invite.
-    Invite {
-        /// The node that states it.
-        by: NodeId,
-        /// The invite.
-        invite: InviteId,
-        /// The fact.
-        fact: InviteFact,
     },
     /// What an admin knows about an invite beyond the ledger.
     InviteNote {
@@ -275,8 +208,7 @@ pub struct LinkState {
     /// The node's links in ascending order, at most [`LINKS_MAX`].
     #[n(4)]
     pub links: Vec<Link>,
-    /// Whether the machine has IPv6 disabled. DNS then must not return its IPv6 mesh address. Since
-    /// [`crate::Revision::THIRD`].
+    /// Whether the machine has IPv6 disabled. DNS then must not return its IPv6 mesh address.
     #[cbor(n(5), skip_if = "std::ops::Not::not")]
     pub is_ipv4_only: bool,
 }
@@ -307,25 +239,6 @@ pub struct LighthouseAccess {
     pub has_web_port: bool,
 }
 
-/// Maximum number of revoked nodes in an epoch record, so that it fits with the longest admin
-/// credentials. Further nodes are only named by their own revocations.
-pub const EPOCH_NODES_MAX: usize = 8;
-
-/// An epoch that an admin starts. Its record must never contain the secret itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Epoch {
-    /// The epoch number, which is also the sequence of the record.
-    pub number: u32,
-    /// The commitment to the epoch's secret.
-    pub commitment: Commitment,
-    /// The revoked nodes that caused this epoch. No node sends them the secret, even if it has not
-    /// received their revocations yet. At most [`EPOCH_NODES_MAX`], in ascending order.
-    pub nodes: Vec<NodeId>,
-    /// The number of revocations that the admin knew. A node that knows more of them knows that
-    /// another epoch is due.
-    pub revocations: u32,
-}
-
 /// Maximum number of versions in a [`PolicyReport`]: as many as nodes merge.
 pub const REPORTED_VERSIONS_MAX: usize = 16;
 
@@ -350,21 +263,8 @@ pub struct PolicyReport {
 }
 
 impl Content {
-    /// The lowest protocol revision that can read the credentials in this content. All revisions
-    /// can read an admin's.
-    pub(super) fn revision(&self) -> Revision {
-        if let Self::Member { chain, .. } | Self::Reissue { chain } = self {
-            chain.revision()
-        } else if let Self::Revocation { by, .. } = self {
-            by.revision()
-        } else {
-            Revision::FIRST
-        }
-    }
-
     /// Signs a record with this content that is valid until it is replaced. `root` is the network's
-    /// root key; it adds the root signature to the revocation of an admin, and to the report of its
-    /// holder.
+    /// root key; it adds the root signature to the report of its holder.
     ///
     /// # Errors
     /// [`RecordError::Malformed`] if the record would be too long.
@@ -407,7 +307,7 @@ impl Content {
         } = lease;
         let owner = NodeId(key.verifying_key().to_bytes());
         let payload = self.payload(root).into();
-        let revision = kind.later_revision(self.revision());
+        let revision = kind.states_revision().then_some(Revision::LOWEST);
 
         Record::sign(
             Body {

@@ -1,9 +1,11 @@
-//! The kinds of records. The table `KINDS` describes each kind once, and all other code looks its
+//! The kinds of records. The table in `Kind::row` describes each kind once, and all other code looks its
 //! rules up there.
 //!
 //! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in
 //! `payload.rs` and in `PROTOCOL.md`, which contains the same table.
 //! `overlay/src/node/router/records.rs` passes it to the component that applies it.
+//!
+//! The numbers that no kind has were those of version 0.2, and must not be used again.
 //!
 //! Only the owner can replace or withdraw a record of any kind, because the owner is part of the
 //! record's key.
@@ -11,10 +13,9 @@
 use super::app::{APP_LEASE_TTL_S_MAX, APP_RECORD_MEMORY_S};
 use super::lease::TTL_S_MAX;
 use super::machine::SIGHTING_PAGES_MAX;
-use crate::Revision;
 use minicbor::{Decode, Encode};
 
-use Authority::{AdminOrSealed, AnyAdmin, AnyMember, Proven, Recorded};
+use Authority::{AnyAdmin, AnyMember, Proven};
 use Component::{Access, Applications, Membership, Naming, Peering};
 use Holders::{Everyone, Shard};
 use Propagation::{Flooding, Gossip};
@@ -22,18 +23,6 @@ use Validity::{Leased, Replaced, Withdrawn};
 
 /// Maximum number of member records per owner. It needs one.
 pub const OWNER_RECORDS_MAX: usize = 64;
-/// Maximum number of revocations, and of reissued credentials, per owner: an admin may need one for
-/// every member. [`crate::Record::content`] limits nodes without the admin role to one.
-pub const OWNER_VERDICTS_MAX: usize = 4096;
-/// Maximum number of epoch records per owner. Only records of the latest epoch are kept, so an
-/// admin normally has one. It may have more if its state was restored from a backup and it has
-/// started an epoch twice.
-pub const OWNER_EPOCHS_MAX: usize = 4;
-/// Maximum number of records for the latest epoch, from admins that started it independently.
-pub const EPOCHS_MAX: usize = 64;
-/// Maximum number of policy records per admin: some 300 versions of a small policy. New ones
-/// displace the oldest.
-pub const OWNER_POLICIES_MAX: usize = 1024;
 /// Maximum number of service instances per owner, including those that ended within the last hour:
 /// enough for a machine full of containers. A withdrawn instance counts for two hours, first as a
 /// tombstone and then as a remembered sequence.
@@ -54,20 +43,11 @@ pub const OWNER_APP_RECORDS_MAX: usize = 2048;
 const OWNER_RESERVATIONS_MAX: usize = 512;
 /// Maximum number of reservations of all owners. As with guests, it takes 40 full quotas.
 const RESERVATIONS_MAX: usize = 2 * KIND_RECORDS_MAX;
-/// Maximum number of log entries per admin: years of changes in most networks, in some 300 kB. New
-/// ones displace the oldest.
-pub const OWNER_LOG_ENTRIES_MAX: usize = 1024;
-/// Maximum number of log entries of all admins. Only the root key makes admins, and 64 of them fit
-/// with a full quota.
-const LOG_ENTRIES_MAX: usize = 64 * OWNER_LOG_ENTRIES_MAX;
 /// Maximum number of invites per admin, including used and expired ones that nodes still remember.
-pub const OWNER_INVITES_MAX: usize = 1024;
-/// The same for invites in the ledger, which have a note each: 270 a day.
+/// Each has a note, and this allows for 270 a day.
 pub const OWNER_INVITE_NOTES_MAX: usize = 8192;
 /// Maximum number of notes about the invites of all admins: four full quotas.
 const INVITE_NOTES_MAX: usize = 4 * OWNER_INVITE_NOTES_MAX;
-/// Maximum number of provisional admissions per member. An admin may have to revoke each of them.
-pub const OWNER_PROVISIONAL_MAX: usize = 256;
 /// Maximum number of records of a kind of which each member may have one: as many as a /16 has
 /// addresses. In a network of that size, only lighthouses and admins hold them all.
 const MEMBER_RECORDS_MAX: usize = 65_536;
@@ -81,12 +61,6 @@ pub enum Kind {
     /// A member's credentials and candidates, published by the member itself.
     #[n(1)]
     Member = 1,
-    /// The revocation of a node.
-    #[n(2)]
-    Revocation = 2,
-    /// New credentials for a node, published until the node has them.
-    #[n(3)]
-    Reissue = 3,
     /// A node's links to other nodes, and its functions for them.
     #[n(4)]
     LinkState = 4,
@@ -96,12 +70,6 @@ pub enum Kind {
     /// A node's claim to own a service name.
     #[n(6)]
     Claim = 6,
-    /// A new network secret exists.
-    #[n(7)]
-    Epoch = 7,
-    /// A part of a version of the access policy.
-    #[n(8)]
-    Policy = 8,
     /// An admin attests that a node was the first to claim a service name.
     #[n(9)]
     Attestation = 9,
@@ -120,39 +88,12 @@ pub enum Kind {
     /// The versions of the access policy that a node applies.
     #[n(14)]
     PolicyReport = 14,
-    /// The end of a former admin's log.
-    #[n(15)]
-    LogSeal = 15,
-    /// An entry in an admin's log.
-    #[n(16)]
-    LogEntry = 16,
     /// The system and version of a node.
     #[n(17)]
     MachineReport = 17,
     /// Nodes that have gone, and the guests of a node that are online.
     #[n(18)]
     Sightings = 18,
-    /// An admin removes the guest of another member.
-    #[n(19)]
-    GuestRemoval = 19,
-    /// The root key makes an admin a member.
-    #[n(20)]
-    Demotion = 20,
-    /// The terms of an invite.
-    #[n(21)]
-    Invite = 21,
-    /// A node's count of the uses of an invite, and an admin's cancellation.
-    #[n(22)]
-    InviteStatus = 22,
-    /// An admin has admitted or confirmed a machine with an invite.
-    #[n(23)]
-    InviteUse = 23,
-    /// A member has admitted a machine provisionally.
-    #[n(24)]
-    Provisional = 24,
-    /// The MAC key of an invite.
-    #[n(25)]
-    InviteMacKey = 25,
     /// The DNS names and URLs of a node.
     #[n(26)]
     Endpoints = 26,
@@ -176,12 +117,6 @@ pub enum Kind {
 /// The rules for the records of one kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
-    /// The protocol revision that introduced the kind. Nodes with an earlier revision neither
-    /// receive such records nor include them in digests.
-    ///
-    /// When you add a kind, enter the current revision. If that revision has already been released,
-    /// increment [`Revision::CURRENT`].
-    pub revision: Revision,
     /// The nodes that may sign the records.
     pub authority: Authority,
     /// How long a record is valid.
@@ -202,18 +137,13 @@ pub struct Rules {
 /// The nodes that may sign records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Authority {
-    /// A node that proves its right with credentials in the record. [`crate::Record::content`]
+    /// A node that proves its right with its credential in the record. [`crate::Record::content`]
     /// checks them.
     Proven,
     /// Any member. The reader must check that the owner is one.
     AnyMember,
     /// Any admin. The reader must check that the owner is one.
     AnyAdmin,
-    /// Any admin, or a former one as far as the seal of its log permits. The reader must check
-    /// that.
-    AdminOrSealed,
-    /// A present or former member, about an invite that has a record. The reader must check both.
-    Recorded,
 }
 
 /// How long records of a kind are valid.
@@ -245,14 +175,14 @@ pub enum Holders {
 pub enum Propagation {
     /// Along the broadcast tree.
     Gossip,
-    /// At once to every node with a session, because they take access away.
+    /// At once to every node with a session, because a joiner may need them there.
     Flooding,
 }
 
 /// The parts of a node that apply records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Component {
-    /// Credentials, revocations, and network secrets.
+    /// Credentials and invites.
     Membership,
     /// The access policy.
     Access,
@@ -265,8 +195,6 @@ pub enum Component {
 }
 
 type Row = (
-    Kind,
-    Revision,
     Authority,
     Validity,
     Holders,
@@ -276,53 +204,31 @@ type Row = (
     Component,
 );
 
-const FIRST: Revision = Revision::FIRST;
-const SECOND: Revision = Revision::SECOND;
-const THIRD: Revision = Revision::THIRD;
-const FIFTH: Revision = Revision::FIFTH;
-const SIXTH: Revision = Revision::SIXTH;
-const SEVENTH: Revision = Revision::SEVENTH;
-const NINTH: Revision = Revision::NINTH;
 /// The usual [`Holders`].
 const ALL_NODES: Holders = Everyone(KIND_RECORDS_MAX);
 /// The [`Holders`] of the kinds of which each member may have a record.
 const EACH_MEMBER: Holders = Everyone(MEMBER_RECORDS_MAX);
 
-/// One row for each kind, in the order of their numbers.
-#[rustfmt::skip]
-static KINDS: [Row; 31] = [
-    // kind             revision authority  life                            holders                 per owner                stored spread    component
-    (Kind::Member,      FIRST,   Proven,    Replaced,                       EACH_MEMBER,            OWNER_RECORDS_MAX,       true,  Gossip,   Membership),
-    (Kind::Revocation,  FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::Reissue,     FIRST,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::LinkState,   FIRST,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Peering),
-    (Kind::Service,     FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(7),               OWNER_SERVICES_MAX,      false, Gossip,   Naming),
-    (Kind::Claim,       FIRST,   AnyMember, Leased(TTL_S_MAX),              Shard(2),               OWNER_CLAIMS_MAX,        true,  Gossip,   Naming),
-    (Kind::Epoch,       FIRST,   Proven,    Replaced,                       Everyone(EPOCHS_MAX),   OWNER_EPOCHS_MAX,        true,  Flooding, Membership),
-    (Kind::Policy,      THIRD,   Proven,    Replaced,                       ALL_NODES,              OWNER_POLICIES_MAX,      true,  Flooding, Access),
-    (Kind::Attestation, FIRST,   AnyAdmin,  Withdrawn(TTL_S_MAX),           Shard(1),               OWNER_ATTESTATIONS_MAX,  true,  Gossip,   Naming),
-    (Kind::Guest,       SECOND,  AnyMember, Withdrawn(TTL_S_MAX),           ALL_NODES,              GUESTS_MAX,              true,  Gossip,   Naming),
-    (Kind::Routes,      SECOND,  AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Naming),
-    (Kind::AppLease,    THIRD,   AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),               OWNER_APP_LEASES_MAX,    false, Gossip,   Applications),
-    (Kind::AppRecord,   THIRD,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),               OWNER_APP_RECORDS_MAX,   true,  Gossip,   Applications),
-    (Kind::PolicyReport, FIFTH,  AnyMember, Replaced,                       EACH_MEMBER,            1,                       false, Gossip,   Access),
-    (Kind::LogSeal,     SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::LogEntry,    SIXTH,   AdminOrSealed, Replaced,                   Everyone(LOG_ENTRIES_MAX), OWNER_LOG_ENTRIES_MAX, true, Gossip,   Membership),
-    (Kind::MachineReport, SIXTH, AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Membership),
-    (Kind::Sightings,   SIXTH,   AnyMember, Replaced,                       EACH_MEMBER,            SIGHTING_PAGES_MAX,      false, Gossip,   Peering),
-    (Kind::GuestRemoval, SIXTH,  Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Naming),
-    (Kind::Demotion,    SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::Invite,      SIXTH,   Proven,    Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
-    (Kind::InviteStatus, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
-    (Kind::InviteUse,   SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_VERDICTS_MAX,      true,  Flooding, Membership),
-    (Kind::Provisional, SIXTH,   Recorded,  Replaced,                       ALL_NODES,              OWNER_PROVISIONAL_MAX,   true,  Flooding, Membership),
-    (Kind::InviteMacKey, SIXTH,  Recorded,  Replaced,                       ALL_NODES,              OWNER_INVITES_MAX,       true,  Flooding, Membership),
-    (Kind::Endpoints,   SEVENTH, AnyMember, Replaced,                       ALL_NODES,              1,                       true,  Gossip,   Peering),
-    (Kind::ForwardingFaults, SEVENTH, AnyMember, Replaced,                  ALL_NODES,              1,                       false, Gossip,   Naming),
-    (Kind::InviteNote,  NINTH,   AnyAdmin,  Replaced,                       Everyone(INVITE_NOTES_MAX), OWNER_INVITE_NOTES_MAX, true,  Flooding, Membership),
-    (Kind::Reservation, NINTH,   AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true, Gossip, Applications),
-    (Kind::Lighthouse,  NINTH,   AnyMember, Leased(TTL_S_MAX),              EACH_MEMBER,            1,                       false, Gossip,   Peering),
-    (Kind::Ipv4Only,    NINTH,   AnyMember, Replaced,                       EACH_MEMBER,            1,                       true,  Gossip,   Naming),
+/// All kinds, in the order of their numbers.
+const KINDS: [Kind; 18] = [
+    Kind::Member,
+    Kind::LinkState,
+    Kind::Service,
+    Kind::Claim,
+    Kind::Attestation,
+    Kind::Guest,
+    Kind::Routes,
+    Kind::AppLease,
+    Kind::AppRecord,
+    Kind::PolicyReport,
+    Kind::MachineReport,
+    Kind::Sightings,
+    Kind::Endpoints,
+    Kind::ForwardingFaults,
+    Kind::InviteNote,
+    Kind::Reservation,
+    Kind::Lighthouse,
+    Kind::Ipv4Only,
 ];
 
 impl Kind {
@@ -340,16 +246,14 @@ impl Kind {
 
     /// All kinds, in the order of their numbers.
     pub fn all() -> impl Iterator<Item = Self> {
-        KINDS.iter().map(|row| row.0)
+        KINDS.into_iter()
     }
 
     /// The rules for records of this kind.
     #[must_use]
     pub fn rules(self) -> Rules {
-        let (_, revision, authority, life, holders, per_owner, is_stored, propagation, component) =
-            KINDS[self as usize - 1];
+        let (authority, life, holders, per_owner, is_stored, propagation, component) = self.row();
         Rules {
-            revision,
             authority,
             life,
             holders,
@@ -360,16 +264,34 @@ impl Kind {
         }
     }
 
-    /// The protocol revision that introduced this kind.
-    #[must_use]
-    pub fn revision(self) -> Revision {
-        self.rules().revision
+    #[rustfmt::skip]
+    fn row(self) -> Row {
+        match self {
+            // kind                    authority  life                            holders                     per owner               stored spread    component
+            Self::Member           => (Proven,    Replaced,                       EACH_MEMBER,                OWNER_RECORDS_MAX,      true,  Gossip,   Membership),
+            Self::LinkState        => (AnyMember, Replaced,                       EACH_MEMBER,                1,                      false, Gossip,   Peering),
+            Self::Service          => (AnyMember, Leased(TTL_S_MAX),              Shard(7),                   OWNER_SERVICES_MAX,     false, Gossip,   Naming),
+            Self::Claim            => (AnyMember, Leased(TTL_S_MAX),              Shard(2),                   OWNER_CLAIMS_MAX,       true,  Gossip,   Naming),
+            Self::Attestation      => (AnyAdmin,  Withdrawn(TTL_S_MAX),           Shard(1),                   OWNER_ATTESTATIONS_MAX, true,  Gossip,   Naming),
+            Self::Guest            => (AnyMember, Withdrawn(TTL_S_MAX),           ALL_NODES,                  GUESTS_MAX,             true,  Gossip,   Naming),
+            Self::Routes           => (AnyMember, Replaced,                       ALL_NODES,                  1,                      true,  Gossip,   Naming),
+            Self::AppLease         => (AnyMember, Leased(APP_LEASE_TTL_S_MAX),    Shard(0),                   OWNER_APP_LEASES_MAX,   false, Gossip,   Applications),
+            Self::AppRecord        => (AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Shard(0),                   OWNER_APP_RECORDS_MAX,  true,  Gossip,   Applications),
+            Self::PolicyReport     => (AnyMember, Replaced,                       EACH_MEMBER,                1,                      false, Gossip,   Access),
+            Self::MachineReport    => (AnyMember, Replaced,                       EACH_MEMBER,                1,                      true,  Gossip,   Membership),
+            Self::Sightings        => (AnyMember, Replaced,                       EACH_MEMBER,                SIGHTING_PAGES_MAX,     false, Gossip,   Peering),
+            Self::Endpoints        => (AnyMember, Replaced,                       ALL_NODES,                  1,                      true,  Gossip,   Peering),
+            Self::ForwardingFaults => (AnyMember, Replaced,                       ALL_NODES,                  1,                      false, Gossip,   Naming),
+            Self::InviteNote       => (AnyAdmin,  Replaced,                       Everyone(INVITE_NOTES_MAX), OWNER_INVITE_NOTES_MAX, true,  Flooding, Membership),
+            Self::Reservation      => (AnyMember, Withdrawn(APP_RECORD_MEMORY_S), Everyone(RESERVATIONS_MAX), OWNER_RESERVATIONS_MAX, true,  Gossip,   Applications),
+            Self::Lighthouse       => (AnyMember, Leased(TTL_S_MAX),              EACH_MEMBER,                1,                      false, Gossip,   Peering),
+            Self::Ipv4Only         => (AnyMember, Replaced,                       EACH_MEMBER,                1,                      true,  Gossip,   Naming),
+        }
     }
 
-    /// [`super::Body::revision`] for a record of this kind whose readers need this revision.
-    #[must_use]
-    pub fn later_revision(self, needed: Revision) -> Option<Revision> {
-        (needed > self.revision()).then_some(needed)
+    /// Whether records of this kind have the field [`super::Body::revision`].
+    pub(super) fn states_revision(self) -> bool {
+        self < Self::InviteNote
     }
 
     /// Lifetime of this kind's tombstones in seconds; `None` if its records cannot be withdrawn.
@@ -388,13 +310,6 @@ impl Kind {
         self.tombstone_s().is_some()
     }
 
-    /// Whether records of this kind make their credential's node a member. They are leases if that
-    /// node is ephemeral.
-    #[must_use]
-    pub fn has_credential(self) -> bool {
-        matches!(self, Self::Member | Self::Reissue)
-    }
-
     /// Whether records of this kind are sharded in large networks.
     #[must_use]
     pub fn is_sharded(self) -> bool {
@@ -411,23 +326,7 @@ impl Kind {
     /// Whether records of this kind are withheld from the public members of an open network.
     #[must_use]
     pub fn is_private(self) -> bool {
-        matches!(
-            self,
-            Self::LogSeal | Self::LogEntry | Self::InviteMacKey | Self::InviteNote
-        )
-    }
-
-    /// Whether the ledger has replaced this kind. Nodes hold such records only until the upgrade
-    /// of their network from version 0.2 is complete.
-    #[must_use]
-    pub fn is_replaced_by_ledger(self) -> bool {
-        self != Self::Member && !matches!(self.rules().authority, AnyMember | AnyAdmin)
-    }
-
-    /// Whether records of this kind contain an [`super::InviteFact`].
-    #[must_use]
-    pub fn is_of_invite(self) -> bool {
-        self == Self::Invite || self.rules().authority == Recorded
+        self == Self::InviteNote
     }
 
     /// Whether this is one of the kinds of application records.
@@ -442,8 +341,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_in_the_order_of_the_numbers() {
-        assert!(Kind::all().map(|kind| kind as usize).eq(1..=KINDS.len()));
+    fn the_list_has_every_kind_in_the_order_of_the_numbers() {
+        let decoded =
+            (0..=u8::MAX).filter_map(|it| crate::cbor::decode(&crate::cbor::encode(&it)).ok());
+        assert_eq!(Vec::<Kind>::from_iter(decoded), KINDS);
+    }
+
+    #[test]
+    fn the_guaranteed_shares_fill_a_shard() {
         let shares: usize = Kind::all()
             .map(|kind| match kind.rules().holders {
                 Shard(tenths) => tenths,

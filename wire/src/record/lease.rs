@@ -94,7 +94,7 @@ impl Record {
             }
             Validity::Leased(ttl_s_max) => (TTL_S_MIN..=ttl_s_max).contains(&ttl_s),
             // `has_valid_ttl` checks the lifetime of these, which depends on the credential.
-            Validity::Replaced if self.body.kind.has_credential() => !has_labels,
+            Validity::Replaced if self.body.kind == Kind::Member => !has_labels,
             Validity::Replaced | Validity::Withdrawn(_) => ttl_s == 0 && !has_labels,
         };
         if fits {
@@ -104,15 +104,15 @@ impl Record {
         }
     }
 
-    /// Whether the lifetime of a member record or a reissue suits its credential. An ephemeral
-    /// member's record is a lease, and a reissue for it may be one.
+    /// Whether the lifetime of a member record suits its credential. An ephemeral member's record is
+    /// a lease.
     pub(super) fn has_valid_ttl(&self, content: &Content) -> bool {
-        let (Content::Member { chain, .. } | Content::Reissue { chain }) = content else {
+        let Content::Member { chain, .. } = content else {
             return true;
         };
         let is_ephemeral = chain.claims().roles.is_ephemeral;
         match self.body.ttl_s {
-            0 => !is_ephemeral || self.body.kind == Kind::Reissue,
+            0 => !is_ephemeral,
             ttl_s => is_ephemeral && (TTL_S_MIN..=EPHEMERAL_TTL_S).contains(&ttl_s),
         }
     }

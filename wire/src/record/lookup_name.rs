@@ -1,7 +1,7 @@
 //! The names by which sharded records are distributed among nodes and looked up.
 
-use super::{AppRecordName, Kind, RecordError};
-use crate::{Name, Revision};
+use super::{AppRecordName, RecordError};
+use crate::Name;
 use std::str::FromStr;
 
 /// The name by which sharded records are looked up. All records with one lookup name are in the
@@ -21,15 +21,6 @@ impl LookupName {
         match self {
             Self::Service(name) => name.as_str(),
             Self::AppRecord(name) => name.as_str(),
-        }
-    }
-
-    /// The protocol revision since which such names can be looked up.
-    #[must_use]
-    pub fn revision(&self) -> Revision {
-        match self {
-            Self::Service(_) => Kind::Service.revision(),
-            Self::AppRecord(_) => Kind::AppRecord.revision(),
         }
     }
 }

@@ -2,19 +2,16 @@
 
 use super::lease::split_name;
 use super::machine::encode_report;
-use super::removal::{DemotionPayload, GuestRemovalPayload};
 use super::route::RoutesPayload;
 use super::{
-    Body, CANDIDATES_MAX, Content, EPOCH_NODES_MAX, Epoch, InviteFact, Kind, LINKS_MAX, LinkState,
-    PolicyReport, REPORTED_VERSIONS_MAX, ROUTE_OFFERS_MAX, Record, RecordError, SHARED_NODES_MAX,
-    key_of_service,
+    Body, CANDIDATES_MAX, Content, Kind, LINKS_MAX, LinkState, PolicyReport, REPORTED_VERSIONS_MAX,
+    ROUTE_OFFERS_MAX, Record, RecordError, SHARED_NODES_MAX, key_of_service,
 };
-use crate::credential::{Signatures, verify_signature};
+use crate::credential::Signatures;
 use crate::endpoint::ENDPOINTS_MAX;
-use crate::policy::{CHUNK_LENGTH_MAX, PolicyChunk};
 use crate::service::{Protocol, Sharing};
-use crate::{Candidate, Chain, Commitment, GuestKey, NetworkId, NodeId, cbor};
-use ed25519_dalek::{Signer, SigningKey};
+use crate::{Candidate, Chain, GuestKey, NetworkId, NodeId, cbor};
+use ed25519_dalek::SigningKey;
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
@@ -25,36 +22,6 @@ struct MemberPayload {
     chain: ByteVec,
     #[n(1)]
     candidates: Vec<Candidate>,
-}
-
-#[derive(Encode, Decode)]
-struct RevocationPayload {
-    #[n(0)]
-    node: NodeId,
-    #[n(1)]
-    by: ByteVec,
-    #[n(2)]
-    root_signature: Option<ByteArray<64>>,
-}
-
-#[derive(Encode, Decode)]
-struct EpochPayload {
-    #[n(0)]
-    commitment: Commitment,
-    #[n(1)]
-    nodes: Vec<NodeId>,
-    #[n(2)]
-    revocations: u32,
-    #[n(3)]
-    by: ByteVec,
-}
-
-#[derive(Encode, Decode)]
-struct PolicyPayload {
-    #[n(0)]
-    chunk: PolicyChunk,
-    #[n(1)]
-    by: ByteVec,
 }
 
 #[derive(Encode, Decode)]
@@ -138,19 +105,11 @@ fn list<'b, T: Decode<'b, ()> + Encode<()>>(
     Ok(items)
 }
 
-/// The message that the root key signs to revoke an admin.
-#[must_use]
-pub fn revocation_of_admin_message(network: &NetworkId, node: &NodeId) -> Vec<u8> {
-    [b"hopmesh revocation of admin ", &network.0[..], &node.0[..]].concat()
-}
-
 impl Content {
     /// The kind and the name of the record with this content.
     pub(super) fn kind_and_name(&self) -> (Kind, String) {
         match self {
             Self::Member { .. } => (Kind::Member, String::new()),
-            Self::Revocation { node, .. } => (Kind::Revocation, node.to_string()),
-            Self::Reissue { chain } => (Kind::Reissue, chain.claims().node.to_string()),
             Self::LinkState { .. } => (Kind::LinkState, String::new()),
             Self::Service {
                 node,
@@ -162,29 +121,17 @@ impl Content {
                 key_of_service(*node, name, version.as_ref()).name,
             ),
             Self::Claim { name, .. } => (Kind::Claim, name.to_string()),
-            Self::Epoch { epoch, .. } => (Kind::Epoch, epoch.commitment.to_string()),
-            Self::Policy { chunk, .. } => (Kind::Policy, chunk.record_name()),
             Self::PolicyReport { .. } => (Kind::PolicyReport, String::new()),
             Self::MachineReport { .. } => (Kind::MachineReport, String::new()),
             Self::Endpoints { .. } => (Kind::Endpoints, String::new()),
             Self::ForwardingFaults { .. } => (Kind::ForwardingFaults, String::new()),
             Self::Sightings { page, .. } => (Kind::Sightings, page.to_string()),
-            Self::GuestRemoval { guest, by } => {
-                (Kind::GuestRemoval, guest.record_name(&by.claims().network))
-            }
-            Self::Demotion { chain, .. } => (Kind::Demotion, chain.claims().node.to_string()),
             Self::Attestation { name, .. } => (Kind::Attestation, name.to_string()),
             Self::Guest { name, .. } => (Kind::Guest, name.to_string()),
             Self::Routes { .. } => (Kind::Routes, String::new()),
             Self::AppRecord {
                 name, is_leased, ..
             } => (name.kind(*is_leased), name.to_string()),
-            Self::LogSeal { seal } => (Kind::LogSeal, seal.admin.to_string()),
-            Self::LogEntry { entry } => (Kind::LogEntry, entry.id().record_name()),
-            Self::Invite { by, invite, fact } => {
-                let key = fact.key(*by, invite);
-                (key.kind, key.name)
-            }
             Self::InviteNote { note, .. } => (Kind::InviteNote, note.invite.to_string()),
             Self::Lighthouse { .. } => (Kind::Lighthouse, String::new()),
             Self::Ipv4Only { .. } => (Kind::Ipv4Only, String::new()),
@@ -192,23 +139,13 @@ impl Content {
         }
     }
 
-    /// Encodes the content. `root` signs a revocation or a machine report too.
+    /// Encodes the content. `root` signs a machine report too.
     pub(super) fn payload(&self, root: Option<&SigningKey>) -> Vec<u8> {
         match self {
             Self::Member { chain, candidates } => cbor::encode(&MemberPayload {
                 chain: chain.encode().into(),
                 candidates: candidates.clone(),
             }),
-            Self::Revocation { node, by, .. } => {
-                let message = revocation_of_admin_message(&by.claims().network, node);
-                let root_signature = root.map(|root| root.sign(&message).to_bytes().into());
-                cbor::encode(&RevocationPayload {
-                    node: *node,
-                    by: by.encode().into(),
-                    root_signature,
-                })
-            }
-            Self::Reissue { chain } => chain.encode(),
             Self::LinkState { state, .. } => cbor::encode(state),
             &Self::Service {
                 protocol,
@@ -221,37 +158,11 @@ impl Content {
                 is_healthy,
             }),
             Self::Claim { sharing, .. } => cbor::encode(&ClaimPayload::of(sharing)),
-            Self::Epoch { epoch, by } => {
-                let Epoch {
-                    commitment,
-                    nodes,
-                    revocations,
-                    ..
-                } = epoch.clone();
-                cbor::encode(&EpochPayload {
-                    commitment,
-                    nodes,
-                    revocations,
-                    by: by.encode().into(),
-                })
-            }
-            Self::Policy { chunk, by } => cbor::encode(&PolicyPayload {
-                chunk: chunk.clone(),
-                by: by.encode().into(),
-            }),
             Self::PolicyReport { report, .. } => cbor::encode(report),
             Self::MachineReport { node, report, .. } => encode_report(node, report, root),
             Self::Endpoints { endpoints, .. } => cbor::encode(endpoints),
             Self::ForwardingFaults { faults, .. } => cbor::encode(faults),
             Self::Sightings { sightings, .. } => cbor::encode(sightings),
-            Self::GuestRemoval { guest, by } => cbor::encode(&GuestRemovalPayload {
-                guest: guest.clone(),
-                by: by.encode().into(),
-            }),
-            Self::Demotion { serial, chain } => cbor::encode(&DemotionPayload {
-                serial: *serial,
-                chain: chain.encode().into(),
-            }),
             Self::Attestation { node, .. } => cbor::encode(&AttestationPayload { node: *node }),
             Self::Guest { key, ipv4, .. } => cbor::encode(&GuestPayload {
                 key: *key,
@@ -261,9 +172,6 @@ impl Content {
                 offers: offers.clone(),
             }),
             Self::AppRecord { value, .. } => cbor::encode(&ByteVec::from(value.clone())),
-            Self::LogSeal { seal } => cbor::encode(seal),
-            Self::LogEntry { entry } => cbor::encode(entry),
-            Self::Invite { invite, fact, .. } => fact.payload(invite),
             Self::InviteNote { note, .. } => cbor::encode(note),
             Self::Lighthouse { access, .. } => cbor::encode(access),
             Self::Ipv4Only { is_ipv4_only, .. } => cbor::encode(is_ipv4_only),
@@ -273,14 +181,13 @@ impl Content {
 }
 
 impl Record {
-    /// Decodes the record's content. Checks the credentials that it contains, and whether its owner
-    /// may publish it if these prove that ([`super::Authority::Proven`]). For all other kinds, the
+    /// Decodes the record's content. Checks the credential in a member record, and that it is
+    /// the owner's. For all other kinds, the
     /// caller must check the owner.
     ///
     /// # Errors
     /// [`RecordError::Malformed`] if the payload does not match the kind or contains an invalid
-    /// credential chain, [`RecordError::Authority`] if the owner is not authorized,
-    /// [`RecordError::Signature`] if the root signature of a revocation is invalid.
+    /// credential chain, [`RecordError::Authority`] if the owner is not authorized.
     pub fn content(&self, network: &NetworkId) -> Result<Content, RecordError> {
         self.parse_content(network, Signatures::Verify)
     }
@@ -306,7 +213,7 @@ impl Record {
         }
         let content = self.decode_payload(network, signatures)?;
         let (_, proper_name) = content.kind_and_name();
-        check_form(self.body.name == proper_name && self.revision() >= content.revision())?;
+        check_form(self.body.name == proper_name)?;
         check_form(self.has_valid_ttl(&content))?;
         Ok(content)
     }
@@ -325,15 +232,6 @@ impl Record {
         self.body.kind == Kind::Ipv4Only && cbor::decode(&self.body.payload) == Ok(true)
     }
 
-    /// The chunk in a policy record. Unlike [`Record::content`], this does not verify the owner's
-    /// authority.
-    #[must_use]
-    pub fn policy_chunk(&self) -> Option<PolicyChunk> {
-        let payload: PolicyPayload = cbor::decode(&self.body.payload).ok()?;
-        (self.body.kind == Kind::Policy).then_some(payload.chunk)
-    }
-
-    #[expect(clippy::too_many_lines, reason = "one arm for each kind")]
     fn decode_payload(
         &self,
         network: &NetworkId,
@@ -343,7 +241,6 @@ impl Record {
             kind,
             owner,
             ref name,
-            sequence,
             ref payload,
             ..
         } = *self.body;
@@ -352,12 +249,11 @@ impl Record {
             Kind::Member => {
                 let MemberPayload { chain, candidates } = cbor::decode(payload)?;
                 check_form(candidates.len() <= CANDIDATES_MAX)?;
-                let chain = verify_chain(&chain, network, signatures)?;
+                let chain = Chain::parse(&chain, network, signatures)
+                    .map_err(|_| RecordError::Malformed)?;
                 check_authority(chain.claims().node == owner)?;
                 Content::Member { chain, candidates }
             }
-            Kind::Revocation => self.revocation(network, signatures)?,
-            Kind::Reissue => self.reissue(network, signatures)?,
             Kind::LinkState => {
                 let state: LinkState = cbor::decode(payload)?;
                 check_form(state.links.len() <= LINKS_MAX && state.links.is_sorted())?;
@@ -386,40 +282,6 @@ impl Record {
                     node: owner,
                     name: split_name(kind, name)?.0,
                     sharing,
-                }
-            }
-            Kind::Epoch => {
-                let EpochPayload {
-                    commitment,
-                    nodes,
-                    revocations,
-                    by,
-                } = cbor::decode(payload)?;
-                let number = u32::try_from(sequence).map_err(|_| RecordError::Malformed)?;
-                check_form(
-                    number > 0
-                        && nodes.len() <= EPOCH_NODES_MAX
-                        && nodes.is_sorted_by(|a, b| a < b),
-                )?;
-                let epoch = Epoch {
-                    number,
-                    commitment,
-                    nodes,
-                    revocations,
-                };
-                Content::Epoch {
-                    epoch,
-                    by: self.verify_admin(&by, network, signatures)?,
-                }
-            }
-            Kind::Policy => {
-                let PolicyPayload { chunk, by } = cbor::decode(payload)?;
-                // Name and sequence follow from the chunk, so not even the owner can replace it
-                // with other content.
-                check_form(chunk.bytes.len() <= CHUNK_LENGTH_MAX && chunk.number == sequence)?;
-                Content::Policy {
-                    chunk,
-                    by: self.verify_admin(&by, network, signatures)?,
                 }
             }
             Kind::PolicyReport => {
@@ -452,12 +314,6 @@ impl Record {
                 offers: cbor::decode::<RoutesPayload>(payload)?.offers()?,
             },
             Kind::AppLease | Kind::AppRecord | Kind::Reservation => self.app_record()?,
-            Kind::LogSeal => Content::LogSeal {
-                seal: self.log_seal(network)?,
-            },
-            Kind::LogEntry => Content::LogEntry {
-                entry: self.log_entry().ok_or(RecordError::Malformed)?,
-            },
             Kind::MachineReport => self.machine_report(network)?,
             Kind::Endpoints => Content::Endpoints {
                 node: owner,
@@ -480,83 +336,8 @@ impl Record {
                 is_ipv4_only: cbor::decode(payload)?,
             },
             Kind::Sightings => self.sightings()?,
-            Kind::GuestRemoval => self.guest_removal(network, signatures)?,
-            Kind::Demotion => self.demotion(network)?,
-            Kind::Invite
-            | Kind::InviteStatus
-            | Kind::InviteUse
-            | Kind::Provisional
-            | Kind::InviteMacKey => {
-                let (invite, fact) = InviteFact::decode(kind, owner, payload, network)?;
-                Content::Invite {
-                    by: owner,
-                    invite,
-                    fact,
-                }
-            }
         })
     }
-
-    fn reissue(&self, network: &NetworkId, signatures: Signatures) -> Result<Content, RecordError> {
-        let Body {
-            owner, ref payload, ..
-        } = *self.body;
-        let chain = verify_chain(payload, network, signatures)?;
-        check_form(!chain.is_provisional())?;
-        // The record must be signed by the key that signed the credentials: the admin's key or the
-        // root key.
-        check_authority(chain.admin().map_or(chain.root(), |admin| &admin.node.0) == &owner.0)?;
-        Ok(Content::Reissue { chain })
-    }
-
-    fn revocation(
-        &self,
-        network: &NetworkId,
-        signatures: Signatures,
-    ) -> Result<Content, RecordError> {
-        let RevocationPayload {
-            node,
-            by,
-            root_signature,
-        } = cbor::decode(&self.body.payload)?;
-        let by = Box::new(verify_chain(&by, network, signatures)?);
-        if let Some(signature) = root_signature {
-            let message = revocation_of_admin_message(network, &node);
-            signatures
-                .check(|| verify_signature(by.root(), &message, &signature[..]))
-                .map_err(|_| RecordError::Signature)?;
-        }
-        check_authority(!by.is_provisional())?;
-        let claims = by.claims();
-        check_authority(
-            claims.node == self.body.owner && (node == claims.node || claims.roles.admin),
-        )?;
-        Ok(Content::Revocation {
-            node,
-            by,
-            by_root: root_signature.is_some(),
-        })
-    }
-
-    /// Verifies that a chain belongs to the record's owner, and makes it an admin.
-    pub(super) fn verify_admin(
-        &self,
-        chain: &[u8],
-        network: &NetworkId,
-        signatures: Signatures,
-    ) -> Result<Box<Chain>, RecordError> {
-        let chain = verify_chain(chain, network, signatures)?;
-        check_authority(chain.claims().node == self.body.owner && chain.claims().roles.admin)?;
-        Ok(Box::new(chain))
-    }
-}
-
-fn verify_chain(
-    bytes: &[u8],
-    network: &NetworkId,
-    signatures: Signatures,
-) -> Result<Chain, RecordError> {
-    Chain::parse(bytes, network, signatures).map_err(|_| RecordError::Malformed)
 }
 
 fn check_form(is_valid: bool) -> Result<(), RecordError> {

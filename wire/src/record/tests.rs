@@ -1,7 +1,6 @@
 use super::*;
 use crate::credential::{Claims, Roles};
-use crate::policy::{CHUNK_LENGTH_MAX, CompressedFiles, PolicyChunk, PolicyVersion, VersionHeader};
-use crate::{Candidate, Chain, Commitment, KeyBinding, NetworkId, NoisePublicKey};
+use crate::{Candidate, Chain, KeyBinding, NetworkId, NoisePublicKey};
 
 fn claims(network: NetworkId, key: &SigningKey, host: u8, admin: bool) -> Claims {
     Claims {
@@ -105,283 +104,6 @@ fn a_member_cannot_sign_the_member_record_of_another_node() {
 }
 
 #[test]
-fn revocations_come_from_the_node_itself_or_an_admin() {
-    let keys = keys();
-    let of = |target: &SigningKey, by: &Chain, by_root| Content::Revocation {
-        node: node(target),
-        by: Box::new(by.clone()),
-        by_root,
-    };
-    for (content, key, root) in [
-        (
-            of(&keys.member, &keys.admin_chain, false),
-            &keys.admin,
-            None,
-        ),
-        (
-            of(&keys.member, &keys.member_chain, false),
-            &keys.member,
-            None,
-        ),
-        (
-            of(&keys.admin, &keys.admin_chain, true),
-            &keys.admin,
-            Some(&keys.root),
-        ),
-    ] {
-        let record = content.sign(1, 2, key, root).unwrap();
-        assert_eq!(record.content(&keys.network), Ok(content));
-    }
-    let by_member = of(&keys.admin, &keys.member_chain, false)
-        .sign(1, 2, &keys.member, None)
-        .unwrap();
-    assert_eq!(
-        by_member.content(&keys.network),
-        Err(RecordError::Authority)
-    );
-    let in_its_name = of(&keys.member, &keys.admin_chain, false)
-        .sign(1, 2, &keys.member, None)
-        .unwrap();
-    assert_eq!(
-        in_its_name.content(&keys.network),
-        Err(RecordError::Authority)
-    );
-    let false_root = of(&keys.admin, &keys.admin_chain, true)
-        .sign(1, 2, &keys.admin, Some(&keys.admin))
-        .unwrap();
-    assert_eq!(
-        false_root.content(&keys.network),
-        Err(RecordError::Signature)
-    );
-}
-
-#[test]
-fn reissues_carry_their_authority_in_the_chain() {
-    let keys = keys();
-    let content = Content::Reissue {
-        chain: keys.member_chain.clone(),
-    };
-    let record = content.sign(1, 2, &keys.admin, None).unwrap();
-    assert_eq!(record.content(&keys.network), Ok(content.clone()));
-    let by_member = content.sign(1, 2, &keys.member, None).unwrap();
-    assert_eq!(
-        by_member.content(&keys.network),
-        Err(RecordError::Authority)
-    );
-    // Only the root key may publish credentials that the root key has signed.
-    let content = Content::Reissue {
-        chain: keys.admin_chain.clone(),
-    };
-    let by_root = content.sign(1, 2, &keys.root, None).unwrap();
-    assert_eq!(by_root.content(&keys.network), Ok(content.clone()));
-    let by_admin = content.sign(1, 2, &keys.admin, None).unwrap();
-    assert_eq!(by_admin.content(&keys.network), Err(RecordError::Authority));
-}
-
-fn epoch(number: u32, nodes: Vec<NodeId>) -> Epoch {
-    Epoch {
-        number,
-        commitment: Commitment([5; 32]),
-        nodes,
-        revocations: u32::MAX,
-    }
-}
-
-#[test]
-fn epoch_records_need_an_admin_and_a_matching_number_and_the_longest_fits() {
-    let keys = keys();
-    let of = |epoch: Epoch, by: &Chain| Content::Epoch {
-        epoch,
-        by: Box::new(by.clone()),
-    };
-    let nodes: Vec<NodeId> = (0..EPOCH_NODES_MAX as u8)
-        .map(|n| NodeId([n; 32]))
-        .collect();
-    let content = of(epoch(u32::MAX, nodes.clone()), &keys.admin_chain);
-    let record = content
-        .sign(u32::MAX.into(), u64::from(u32::MAX), &keys.admin, None)
-        .unwrap();
-    assert_eq!(record.content(&keys.network), Ok(content.clone()));
-    assert!(
-        record.bytes().len() + 300 < RECORD_LENGTH_MAX,
-        "the record must leave room for longer credentials"
-    );
-
-    let validate = |content: &Content, sequence, key: &SigningKey| {
-        content
-            .sign(sequence, 1, key, None)
-            .unwrap()
-            .content(&keys.network)
-    };
-    let by_member = of(epoch(2, vec![]), &keys.member_chain);
-    assert_eq!(
-        validate(&by_member, 2, &keys.member),
-        Err(RecordError::Authority)
-    );
-    let in_its_name = of(epoch(2, vec![]), &keys.admin_chain);
-    assert_eq!(
-        validate(&in_its_name, 2, &keys.member),
-        Err(RecordError::Authority)
-    );
-    assert_eq!(
-        validate(&in_its_name, 0, &keys.admin),
-        Err(RecordError::Malformed),
-        "epochs count from 1"
-    );
-    assert_eq!(
-        validate(&in_its_name, 1 << 32, &keys.admin),
-        Err(RecordError::Malformed)
-    );
-    assert!(
-        matches!(validate(&in_its_name, 3, &keys.admin), Ok(Content::Epoch { epoch, .. }) if epoch.number == 3)
-    );
-    let mut unsorted = nodes.clone();
-    unsorted.reverse();
-    let twice = vec![nodes[0]; 2];
-    let many = (0..=EPOCH_NODES_MAX as u8)
-        .map(|n| NodeId([n; 32]))
-        .collect();
-    for nodes in [unsorted, twice, many] {
-        let content = of(epoch(2, nodes), &keys.admin_chain);
-        assert_eq!(
-            validate(&content, 2, &keys.admin),
-            Err(RecordError::Malformed)
-        );
-    }
-    // The record is named after its commitment, so two epochs that were started independently are
-    // two records.
-    let Body {
-        kind,
-        owner,
-        sequence,
-        payload,
-        ..
-    } = record.body().clone();
-    let body = Body {
-        kind,
-        owner,
-        name: String::new(),
-        sequence,
-        not_before_s: 1,
-        ttl_s: 0,
-        labels: BTreeMap::new(),
-        payload,
-        revision: None,
-    };
-    assert_eq!(
-        Record::sign(body, &keys.admin)
-            .unwrap()
-            .content(&keys.network),
-        Err(RecordError::Malformed)
-    );
-}
-
-#[test]
-fn policy_records_come_from_admins_and_cannot_be_replaced() {
-    let keys = keys();
-    let bytes = vec![7; CHUNK_LENGTH_MAX].into();
-    let next = Some(crate::ChunkId([1; 32]));
-    let chunk = PolicyChunk {
-        number: u64::MAX,
-        is_first: true,
-        bytes,
-        next,
-    };
-    let of = |chunk: &PolicyChunk, by: &Chain| Content::Policy {
-        chunk: chunk.clone(),
-        by: Box::new(by.clone()),
-    };
-    let record = of(&chunk, &keys.admin_chain)
-        .sign(u64::MAX, u64::MAX, &keys.admin, None)
-        .unwrap();
-    assert_eq!(
-        record.content(&keys.network),
-        Ok(of(&chunk, &keys.admin_chain))
-    );
-    let longest_chain = crate::credential::CHAIN_LENGTH_MAX / 2;
-    assert!(
-        record.bytes().len() - keys.admin_chain.encode().len() + longest_chain <= RECORD_LENGTH_MAX
-    );
-    for (by, key, sequence, error) in [
-        (
-            &keys.member_chain,
-            &keys.member,
-            u64::MAX,
-            RecordError::Authority,
-        ),
-        (
-            &keys.admin_chain,
-            &keys.member,
-            u64::MAX,
-            RecordError::Authority,
-        ),
-        (&keys.admin_chain, &keys.admin, 4, RecordError::Malformed),
-    ] {
-        let short = PolicyChunk {
-            bytes: vec![].into(),
-            ..chunk.clone()
-        };
-        assert_eq!(
-            of(&short, by)
-                .sign(sequence, 1, key, None)
-                .unwrap()
-                .content(&keys.network),
-            Err(error)
-        );
-    }
-    let other = of(
-        &PolicyChunk {
-            next: None,
-            ..chunk
-        },
-        &keys.admin_chain,
-    )
-    .sign(u64::MAX, 1, &keys.admin, None);
-    let replacement = Body {
-        name: record.body().name.clone(),
-        ..other.unwrap().body().clone()
-    };
-    assert_eq!(
-        Record::sign(replacement, &keys.admin)
-            .unwrap()
-            .content(&keys.network),
-        Err(RecordError::Malformed)
-    );
-}
-
-#[test]
-fn a_policy_version_needs_all_chunks_and_the_signature_of_its_admin() {
-    let keys = keys();
-    let files = [(
-        "access.toml".to_owned(),
-        format!("{:?}", keys.member_chain.encode()),
-    )]
-    .into();
-    let assemble = |author: &Chain, key, missing: usize| {
-        let header = VersionHeader {
-            number: 5,
-            signed_s: 5,
-            parents: vec![],
-        };
-        let chunks = PolicyChunk::sign(header, CompressedFiles::new(&files).unwrap(), author, key);
-        let held = chunks[..chunks.len() - missing]
-            .iter()
-            .map(|chunk| (chunk.id(), chunk))
-            .collect();
-        PolicyVersion::assemble(chunks[0].id(), &held, &keys.network)?
-            .files
-            .open()
-    };
-    assert_eq!(
-        assemble(&keys.admin_chain, &keys.admin, 0).as_ref(),
-        Some(&files)
-    );
-    assert_eq!(assemble(&keys.admin_chain, &keys.admin, 1), None);
-    assert_eq!(assemble(&keys.admin_chain, &keys.member, 0), None);
-    assert_eq!(assemble(&keys.member_chain, &keys.member, 0), None);
-}
-
-#[test]
 fn records_of_one_name_share_a_range_of_hashes() {
     let key = |kind, owner: u8, name: &str| Key {
         kind,
@@ -404,12 +126,7 @@ fn records_of_one_name_share_a_range_of_hashes() {
         );
         assert!(!part.sibling().covers_hash(of_web[0].hash()) || part.depth() == 0);
     }
-    for kind in [
-        Kind::Member,
-        Kind::Revocation,
-        Kind::Reissue,
-        Kind::LinkState,
-    ] {
+    for kind in [Kind::Member, Kind::Guest, Kind::LinkState] {
         let key = key(kind, 1, "web");
         assert_eq!((key.hash() >> 63, key.position()), (0, None));
         assert!(!crate::Shard::WHOLE.covers_hash(key.hash()));
@@ -425,44 +142,32 @@ fn ephemeral_chain(keys: &Keys) -> Chain {
 }
 
 #[test]
-fn a_record_states_the_revision_of_the_chain_in_it() {
+fn the_earlier_kinds_state_the_revision_as_version_0_3_requires() {
     let keys = keys();
-    let reissue = |chain| {
-        Content::Reissue { chain }
-            .sign(1, 2, &keys.admin, None)
-            .unwrap()
+    let node = node(&keys.member);
+    let routes = Content::Routes {
+        node,
+        offers: vec![],
     };
-    let plain = reissue(keys.member_chain.clone());
+    let ipv4_only = Content::Ipv4Only {
+        node,
+        is_ipv4_only: true,
+    };
+    let [earlier, later] = [routes, ipv4_only].map(|it| it.sign(1, 2, &keys.member, None).unwrap());
     assert_eq!(
-        (plain.revision(), plain.body().revision),
-        (Revision::FIRST, None)
+        (earlier.body().revision, later.body().revision),
+        (Revision::new(9), None)
     );
-    let later = reissue(ephemeral_chain(&keys));
-    assert_eq!(later.revision(), Revision::SIXTH);
-    assert!(later.content(&keys.network).is_ok());
 
-    let stating = |revision| {
-        Record::sign(
-            Body {
-                revision,
-                ..later.body().clone()
-            },
-            &keys.admin,
-        )
+    let is_valid = |record: &Record, revision| {
+        let body = Body {
+            revision: Revision::new(revision),
+            ..record.body().clone()
+        };
+        Record::sign(body, &keys.member).is_ok()
     };
-    for too_early in [None, Some(Revision::FIFTH)] {
-        assert_eq!(
-            stating(too_early).unwrap().content(&keys.network),
-            Err(RecordError::Malformed)
-        );
-    }
-    for invalid in [1, Revision::CURRENT.number() + 1] {
-        assert_eq!(
-            stating(Revision::new(invalid)),
-            Err(RecordError::Malformed),
-            "{invalid}"
-        );
-    }
+    assert!(is_valid(&earlier, 0) && is_valid(&earlier, 6));
+    assert!(!is_valid(&earlier, 10) && !is_valid(&later, 9));
 }
 
 #[test]

@@ -15,21 +15,10 @@ use wire::{Claims, Kind, Name, NodeId, Record, Revision, Revisions};
 pub struct MachinePolicy {
     /// The name of the machine's node.
     pub name: Name,
-    /// Its latest report. `None` if it runs an older version, or if no running node has heard from
-    /// it.
+    /// Its latest report. `None` if no running node has heard from it.
     pub report: Option<PolicyReport>,
     /// The highest protocol revision that it supports; `None` if unknown.
     pub revision: Option<Revision>,
-}
-
-impl MachinePolicy {
-    /// Whether it is known to run a version without the ledger, such as 0.2. It then misses what
-    /// upgraded admins decide, including their policies.
-    #[must_use]
-    pub fn predates_ledger(&self) -> bool {
-        self.revision
-            .is_some_and(|revision| revision < Revision::NINTH)
-    }
 }
 
 impl AccessCommands<'_> {
@@ -74,20 +63,8 @@ impl AccessQueries<'_> {
     }
 
     pub(crate) fn machine_policy(self, claims: &Claims) -> MachinePolicy {
-        let name = claims.name.clone();
-
-        // After a downgrade, the last report stays behind.
-        let in_handshake = self.revision_in_handshake(claims.node);
-        if in_handshake.is_some_and(|revision| revision < Kind::PolicyReport.revision()) {
-            return MachinePolicy {
-                name,
-                report: None,
-                revision: in_handshake,
-            };
-        }
-
         MachinePolicy {
-            name,
+            name: claims.name.clone(),
             report: self.held_report(claims.node),
             revision: self.advertised_revision(claims.node),
         }
@@ -95,7 +72,7 @@ impl AccessQueries<'_> {
 
     /// The highest revision that a node has advertised, in its report or in its last handshake.
     /// After an upgrade, either can be the first to reach us.
-    pub(crate) fn advertised_revision(self, node: NodeId) -> Option<Revision> {
+    fn advertised_revision(self, node: NodeId) -> Option<Revision> {
         let report = self.held_report(node);
         let reported = report.and_then(|report| Revision::new(report.revision));
         reported.max(self.revision_in_handshake(node))
@@ -110,24 +87,16 @@ impl AccessQueries<'_> {
     /// as it is written.
     #[must_use]
     pub fn policy_warnings(self, files: &PolicyFiles) -> Vec<Warning> {
-        let mut warnings = vec![];
-        if !files::rego(files).is_empty() {
-            warnings.extend(self.rego_warnings());
+        if files::rego(files).is_empty() {
+            return vec![];
         }
-
-        // A policy is an entry of the ledger, so version 0.2 keeps its previous rules.
-        warnings.extend(self.node.upgrade_warnings());
-        warnings
+        self.rego_warnings().collect()
     }
 
     /// Names the machines that would receive Rego documents, and are not known to evaluate them.
     fn rego_warnings(self) -> impl Iterator<Item = Warning> {
-        let old_machines = self.node.old_machines();
-        let mut machines = self.machine_policies();
-        machines.retain(|machine| old_machines.binary_search(&machine.name).is_err());
-
         let mut groups = BTreeMap::<PolicyObstacle, Vec<String>>::new();
-        for machine in machines {
+        for machine in self.machine_policies() {
             let cause = match machine.report {
                 Some(report) if report.has_rego => continue,
                 Some(_) => PolicyObstacle::NoRego,

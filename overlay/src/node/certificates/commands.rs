@@ -118,7 +118,7 @@ impl<'a> CertificatesQueries<'a> {
     #[must_use]
     pub fn authority_terms(self) -> AuthorityTerms {
         let ledger = &self.node.members().ledger;
-        let admin_days = if ledger.is_from_version_0_2() {
+        let admin_days = if ledger.has_inheritance() {
             ADMIN_DAYS_MAX
         } else {
             ADMIN_DAYS_DEFAULT

@@ -101,7 +101,7 @@ impl Certificates {
         let Some(authority) = self.store.saved.authority else {
             return;
         };
-        for peer in context.capable_peers() {
+        for peer in context.invited_peers() {
             let prompt = CertificateMessage::Issued {
                 authority,
                 intermediate: None,

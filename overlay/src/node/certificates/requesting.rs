@@ -133,9 +133,9 @@ impl Certificates {
         for subject in subjects {
             // Any peer can pass on the CA, but only admins sign.
             let issuers = if *subject == Subject::Authority {
-                context.capable_peers()
+                context.invited_peers()
             } else {
-                context.capable_admins()
+                context.connected_admins()
             };
             let request = CertificateMessage::Request {
                 zone: self.store.zone.clone(),

@@ -17,13 +17,8 @@ impl Certificates {
         if let Some(Err(error)) = name.map(|name| context.check_request(name)) {
             return error;
         }
-        let is_admin_online = context
-            .peers
-            .connected()
-            .any(|peer| context.members.is_admin(&peer.node));
-        let has_issuer = context.is_admin() || !context.capable_admins().is_empty();
+        let has_issuer = context.is_admin() || !context.connected_admins().is_empty();
         match self.refusals.get(&name.cloned()) {
-            _ if !has_issuer && is_admin_online => CertificateError::OldAdmins,
             _ if !has_issuer => CertificateError::NoAdmin,
             Some(Refusal::OtherZone) => CertificateError::OtherZone,
             Some(Refusal::NotOwner) => CertificateError::Unconfirmed,

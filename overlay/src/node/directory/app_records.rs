@@ -217,7 +217,7 @@ impl Directory {
             }
             names.insert(name);
         }
-        // Version 0.2 has signed reservations as ordinary records.
+        // Stored reservations from before their own kind are ordinary records.
         if !context.is_revoked {
             for key in &of_former_kind {
                 self.withdraw(key, context, now);

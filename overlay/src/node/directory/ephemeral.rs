@@ -1,5 +1,4 @@
-//! The leases that keep ephemeral members: their own member records. An admin with version 0.2 also
-//! publishes a reissue, which counts until the machine has started.
+//! The leases that keep ephemeral members: their own member records.
 
 use super::{Context, Directory, DirectoryOutput};
 use crate::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, PERSIST_DELAY};
@@ -46,28 +45,14 @@ impl Directory {
 
     /// Whether a record keeps an ephemeral node a member.
     pub(crate) fn has_lease(&self, node: NodeId) -> bool {
-        let member = Key::only(Kind::Member, node);
-        let is_starting = || self.reissues_for(node).any(|record| record.ttl().is_some());
-        self.registry.get(&member).is_some() || (!self.registry.has_ended(&member) && is_starting())
-    }
-
-    /// The reissued credentials of a node.
-    fn reissues_for(&self, node: NodeId) -> impl Iterator<Item = &Record> {
-        let name = node.to_string();
-        self.registry
-            .of_kind(Kind::Reissue)
-            .filter(move |record| record.body().name == name)
+        self.registry.get(&Key::only(Kind::Member, node)).is_some()
     }
 
     /// Deletes the records of an ephemeral member whose lease has ended. Every node does that
     /// without a message.
     pub(crate) fn forget_ephemeral(&mut self, node: NodeId, now: Instant) {
-        let reissues: Vec<Key> = self.reissues_for(node).map(Record::key).collect();
-        for key in reissues {
-            self.registry.end_lease(&key, now);
-        }
         for kind in Kind::all() {
-            if kind.has_credential() {
+            if kind == Kind::Member {
                 self.registry.forget_ended(kind, ENDED_EPHEMERALS_MAX);
             } else if kind.rules().authority == Authority::AnyMember {
                 self.registry.forget_owner(kind, node);
@@ -95,6 +80,6 @@ impl Directory {
 /// while nodes pass it on.
 pub(super) fn is_postdated(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
-    let is_lease = body.kind.has_credential() && record.ttl().is_some();
+    let is_lease = body.kind == Kind::Member && record.ttl().is_some();
     is_lease && body.not_before_s > context.network_s.saturating_add(CLOCK_SKEW_S)
 }

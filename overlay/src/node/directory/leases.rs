@@ -12,8 +12,7 @@ use wire::record::{APP_RECORD_MEMORY_S, Authority, Content, Key, Lease};
 use wire::{Kind, Record};
 
 impl Directory {
-    /// Signs a lease of ours with the next sequence number and broadcasts it. Does nothing if the
-    /// kind is newer than the protocol revisions that we speak.
+    /// Signs a lease of ours with the next sequence number and broadcasts it.
     pub(crate) fn publish_lease(
         &mut self,
         content: &Content,
@@ -23,9 +22,6 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if !self.supports_kind(key.kind) {
-            return;
-        }
         let lease = Lease {
             sequence: self.next_sequence(key, now),
             not_before_s: context.network_s,
@@ -156,7 +152,7 @@ impl Directory {
             let is_stored = kind.can_be_withdrawn() && kind.rules().is_stored;
             // We may have missed its deletion, and other nodes no longer remember that.
             let is_stale = kind.is_of_application() && off.as_secs() >= APP_RECORD_MEMORY_S.into();
-            if !is_stored || is_stale || !self.supports_kind(kind) {
+            if !is_stored || is_stale {
                 continue;
             }
 
@@ -177,11 +173,7 @@ impl Directory {
             // earlier runs anyway.
             let is_of_others =
                 sequence.key.kind.can_be_withdrawn() && sequence.key.owner != self.own;
-            let is_known = self.supports_kind(sequence.key.kind);
-            if is_of_others
-                && is_known
-                && context.members.credentials(&sequence.key.owner).is_some()
-            {
+            if is_of_others && context.members.credentials(&sequence.key.owner).is_some() {
                 self.registry.remember(sequence, now);
             }
         }
@@ -193,23 +185,18 @@ impl Directory {
 pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
     let body = record.body();
     let may_sign = match body.kind.rules().authority {
-        // `Directory::is_invalid` checks these, with their content.
-        Authority::Proven | Authority::Recorded | Authority::AdminOrSealed => true,
+        // `Directory::is_invalid` checks it, with its content.
+        Authority::Proven => true,
         // The owner's member record may not have arrived yet. Peers will send this record again.
         Authority::AnyMember => context
             .members
             .credentials(&body.owner)
             .is_some_and(|claims| {
                 let is_for_all = matches!(body.kind, Kind::LinkState | Kind::Service);
-                let is_allowed = !claims.roles.is_public()
-                    || (is_for_all && context.members.is_listed(&body.owner));
-                // Nodes with version 0.2 that cannot know the owner would request the record again and again.
-                let chain = context.members.chain(&body.owner);
-                let is_hidden = chain.is_none_or(|it| it.revision() <= record.revision());
-                is_allowed && (is_hidden || context.members.ledger.verdict().is_upgraded)
+                !claims.roles.is_public() || (is_for_all && context.members.is_listed(&body.owner))
             }),
-        // The attestations of a demoted admin have no effect, but older nodes would send them again
-        // and again.
+        // The attestations of a demoted admin have no effect, but peers hold them, and would send
+        // them again and again.
         Authority::AnyAdmin
             if body.kind == Kind::Attestation
                 && context.members.ledger.is_former_admin(&body.owner) =>

@@ -457,11 +457,13 @@ impl Directory {
             self.outputs.push_back(DirectoryOutput::NeedSession(node));
         }
 
-        // Send the query to the chosen members that we have a session with by now.
-        let may_answer =
-            |peer: &DirectoryPeer| peer.is_connected() && peer.revision() >= Some(name.revision());
         for asked in &mut query.asked {
-            if !asked.is_sent && self.peers.get(&asked.node).is_some_and(may_answer) {
+            if !asked.is_sent
+                && self
+                    .peers
+                    .get(&asked.node)
+                    .is_some_and(DirectoryPeer::is_connected)
+            {
                 asked.is_sent = true;
                 let message = Message::Find {
                     nonce: asked.nonce,
@@ -490,9 +492,7 @@ impl Directory {
             let peer = self.peers.get(&node);
             let connected = peer.filter(|peer| peer.is_connected());
             let reported = connected.and_then(|peer| Some(peer.reported?.1.known));
-            let revision = peer.and_then(DirectoryPeer::revision);
-            let is_outdated = revision.is_some_and(|revision| revision < name.revision());
-            let lacks_shard = is_outdated || reported.is_some_and(|known| !known.covers(position));
+            let lacks_shard = reported.is_some_and(|known| !known.covers(position));
             let is_offline = peer.is_some_and(|it| it.connection.state(now) == PeerState::Offline);
             let distance = ShardKey::of_node(&node).distance(position);
             (lacks_shard, is_offline, reported.is_none(), distance)

@@ -16,7 +16,7 @@ use std::time::Instant;
 use wire::control::ShardReport;
 use wire::limiter::{Rate, TokenBucket, Window};
 use wire::record::Content;
-use wire::{Kind, NodeId, Revision, Shard};
+use wire::{Kind, NodeId, Shard};
 
 const ANSWER_RATE: Rate = Rate::per_second(
     REPLY_BYTES_PER_SECOND,
@@ -48,11 +48,6 @@ pub(super) struct DirectoryPeer {
 impl DirectoryPeer {
     pub(super) fn is_connected(&self) -> bool {
         self.connection.is_connected
-    }
-
-    /// The protocol revision of the current session.
-    pub(super) fn revision(&self) -> Option<Revision> {
-        self.connection.revision
     }
 }
 
@@ -202,7 +197,6 @@ impl DirectoryPeers {
             is_leaf: self.is_leaf(node),
         };
         Audience {
-            revision: self.revision_with(node),
             is_public,
             ends: (ours.is_leaf || theirs.is_leaf).then_some([ours, theirs]),
         }
@@ -258,13 +252,6 @@ impl DirectoryPeers {
                 self.followers.remove(&(member, *node));
             }
         }
-    }
-
-    /// The revision of the session with a peer; the first one if there is no session.
-    pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
-        self.get(node)
-            .and_then(DirectoryPeer::revision)
-            .unwrap_or(Revision::FIRST)
     }
 }
 

@@ -6,7 +6,6 @@ use crate::drops::DropReason;
 use crate::limits::{AGE_SLACK, LEASES_DELAY, PERSIST_DELAY};
 use crate::state::StateFile;
 use ed25519_dalek::SigningKey;
-use ledger::Importer;
 use registry::Merge;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -45,14 +44,13 @@ impl Directory {
         if let Ok(content) = record.accepted_content(&context.members.id())
             && !self.is_invalid(record, &content, context)
         {
-            let is_lease = record.ttl().is_some();
             // Apply an ended lease too: the Node then removes the other stored records of its
             // member.
             let age = self.stored_age(record, context);
             self.note_credential(&content, context);
             self.registry.insert(record.clone(), age, now);
             let content = Box::new(content);
-            self.push(DirectoryOutput::Changed { content, is_lease });
+            self.push(DirectoryOutput::Changed { content });
         }
         self.registry.handle_in_file(record);
     }
@@ -106,7 +104,6 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        let signed = signed.and_then(|record| self.with_own_revision(record, context));
         let Ok(record) = signed else {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
         };
@@ -120,25 +117,6 @@ impl Directory {
             context,
             now,
         );
-    }
-
-    /// Hides a record of ours from nodes that cannot read our credential.
-    fn with_own_revision(
-        &self,
-        record: Record,
-        context: &Context<'_>,
-    ) -> Result<Record, RecordError> {
-        let needed = context.members.credential().revision();
-        if record.revision() >= needed {
-            return Ok(record);
-        }
-        Record::sign(
-            Body {
-                revision: Some(needed),
-                ..record.body().clone()
-            },
-            &self.signing,
-        )
     }
 
     fn merge(
@@ -155,7 +133,6 @@ impl Directory {
         } = verified;
         if !is_acceptable(&record, context)
             || self.is_invalid(&record, &content, context)
-            || Importer::is_beyond_cut(&record.body().owner, &content, &context.members.ledger)
             || self.apply_public_quota(record.body().owner, &content, context, now)
         {
             return self.push(DirectoryOutput::Dropped(DropReason::Record));
@@ -188,7 +165,7 @@ impl Directory {
         let write_at = if is_renewal {
             Some(now + LEASES_DELAY)
         } else {
-            write_at(key.kind, from, now)
+            write_at(key.kind, now)
         };
         if let Some(at) = write_at {
             self.push(DirectoryOutput::Write {
@@ -198,9 +175,7 @@ impl Directory {
         }
 
         let is_flooded = key.kind.rules().propagation == Propagation::Flooding;
-        let is_trusted = context.members.is_admin(&key.owner)
-            || key.owner == context.members.ledger.scope().root_id();
-        let is_limited = !is_flooded || !is_trusted;
+        let is_limited = !is_flooded || !context.members.is_admin(&key.owner);
         if is_limited && !self.may_forward(key.owner, from, now) {
             self.note_unforwarded(&have, now);
         } else if is_flooded {
@@ -234,7 +209,6 @@ impl Directory {
         } else {
             self.push(DirectoryOutput::Changed {
                 content: Box::new(content),
-                is_lease: record.ttl().is_some(),
             });
         }
         if is_outdated
@@ -270,19 +244,12 @@ impl Directory {
         is_frequent && was_there && !self.peers.is_full_mesh()
     }
 
-    /// Whether we must not hold this record: our revision cannot read it, it is not for us, or the
-    /// ledger says so.
+    /// Whether we must not hold this record: it is not for us, or the ledger says so.
     fn is_invalid(&self, record: &Record, content: &Content, context: &Context<'_>) -> bool {
-        record.revision() > self.revision
-            || (record.body().kind.is_private() && context.members.own().roles.is_public())
+        (record.body().kind.is_private() && context.members.own().roles.is_public())
             || !context
                 .members
-                .keeps(record, content, context.system_s, context.network_s)
-    }
-
-    /// Whether our revisions include records of this kind.
-    pub(super) fn supports_kind(&self, kind: Kind) -> bool {
-        kind.revision() <= self.revision
+                .keeps(content, context.system_s, context.network_s)
     }
 
     /// Handles a record of ours that a peer sent back, from before our state was lost or rolled
@@ -322,7 +289,7 @@ impl Directory {
     pub(crate) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
         // An expired lease is forgotten at some point. If we reused its sequences, nodes that still
         // remember them would reject our record, and an old record could become valid again.
-        let passed = if key.kind.can_be_withdrawn() || key.kind.has_credential() {
+        let passed = if key.kind.can_be_withdrawn() || key.kind == Kind::Member {
             now.saturating_duration_since(self.started).as_secs()
         } else {
             0
@@ -333,8 +300,7 @@ impl Directory {
     }
 
     /// Signs a record with the next sequence and broadcasts it. With `root`, it also proves
-    /// that we hold the root key. Does nothing if the kind is newer than the protocol
-    /// revisions that we speak.
+    /// that we hold the root key.
     pub(crate) fn publish_record(
         &mut self,
         content: &Content,
@@ -343,9 +309,6 @@ impl Directory {
         context: &Context<'_>,
         now: Instant,
     ) {
-        if !self.supports_kind(key.kind) {
-            return;
-        }
         let ttl_s = self.lifetime_s(content);
         if ttl_s > 0 {
             return self.publish_lease(content, key, ttl_s, BTreeMap::new(), context, now);
@@ -367,11 +330,9 @@ impl Directory {
 
 /// When a record must be on disk; `None` if it is not stored, or is a lease, which belongs to
 /// another file.
-fn write_at(kind: Kind, from: Option<NodeId>, now: Instant) -> Option<Instant> {
+fn write_at(kind: Kind, now: Instant) -> Option<Instant> {
     let rules = kind.rules();
-    // A node that version 0.2 has revoked must stay out, even if we crash now.
-    let is_frequent = kind == Kind::Reissue || kind.is_of_invite();
-    let is_urgent = rules.propagation == Propagation::Flooding && (!is_frequent || from.is_none());
+    let is_urgent = rules.propagation == Propagation::Flooding;
     let at = if is_urgent { now } else { now + PERSIST_DELAY };
     (rules.is_stored && !kind.can_be_withdrawn()).then_some(at)
 }

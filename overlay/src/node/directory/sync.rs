@@ -76,24 +76,23 @@ impl Directory {
             .map(|peer| peer.node)
             .collect();
 
-        // Records of the latest kinds are held only by peers that use the latest revision, and
-        // private ones only by invited members. Soft state spreads only through its holders.
+        // Only invited members hold private records, and soft state spreads only through its holders.
         let rank = |peer: &DirectoryPeer| {
             let audience = self.peers.audience(&peer.node);
             let is_holder = !self.peers.is_leaf(&peer.node);
-            (audience.revision, !audience.is_public, is_holder)
+            (!audience.is_public, is_holder)
         };
-        let latest = self.partners().map(rank).max();
-        let is_latest = |peer: &&&DirectoryPeer| Some(rank(peer)) == latest;
+        let best = self.partners().map(rank).max();
+        let is_best = |peer: &&&DirectoryPeer| Some(rank(peer)) == best;
 
         let to_ask: Vec<NodeId> = if !near.is_empty() {
             near
         } else if agreeing.len() < SYNC_AGREED {
             others.iter().map(|peer| peer.node).collect()
-        } else if agreeing.iter().filter(is_latest).count() < SYNC_AGREED {
+        } else if agreeing.iter().filter(is_best).count() < SYNC_AGREED {
             others
                 .iter()
-                .filter(is_latest)
+                .filter(is_best)
                 .map(|peer| peer.node)
                 .collect()
         } else {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use wire::control::{Message, ShardReport};
 use wire::gossip::GossipMessage;
 use wire::record::{AppRecordName, Content, Lease};
-use wire::{Chain, Claims, Name, NodeId, Record, Revision, Shard, ShardKey};
+use wire::{Chain, Claims, Name, NodeId, Record, Shard, ShardKey};
 
 const UNIX_S: u64 = 1_800_000_000;
 
@@ -42,7 +42,7 @@ impl Bench {
             [2; 32],
         );
         let mut random = Random::new([3; 32]);
-        let directory = Directory::new(&identity, Revision::CURRENT, 100, vec![], &mut random, now);
+        let directory = Directory::new(&identity, 100, vec![], &mut random, now);
         Self {
             directory,
             members: Members::of_founder(network),
@@ -68,7 +68,6 @@ impl Bench {
         self.members.note_chain(chain);
         let connection = Connection {
             is_connected: true,
-            revision: Some(Revision::CURRENT),
             connect_state: ConnectState::Established,
         };
         self.directory.handle_known(identity.node(), self.now);

@@ -234,7 +234,7 @@ impl Membership {
             binding: verified.binding,
         };
         let mut claims = self.new_claims(keys, name.clone(), grant.address, context);
-        // Public members with version 0.2 must be able to renew their leases.
+        // The ledger never names a public member: its lease alone counts.
         claims.roles.needs_ledger = false;
         claims.roles.admission = if grant.is_listed {
             Admission::Listed

@@ -1,32 +1,26 @@
 //! Enrolment relay: lets a machine join although it cannot reach its responder (`responders`).
 //!
 //! ```text
-//! issuer  ── RelayEnrolment{invite, MAC key} ──▶ member                for older versions, which lack the invite's record
 //! joiner  ── enrolment datagram ──▶ member ── Enrolment ──▶ responder  if its MAC is valid
 //! joiner  ◀── enrolment datagram ── member ◀── Enrolment ── responder  at most one for each received
 //! ```
 //!
 //! A relaying member cannot read the messages: the MAC key does not decrypt anything. It stores
 //! little, only for a short time, and only for joiners that know the MAC key. It sends a joiner
-//! nothing but answers to the joiner's own datagrams. This file contains the issuer's side,
-//! `member` the member's side.
+//! nothing but answers to the joiner's own datagrams. It knows the MAC key from the invite's
+//! note. This file chooses the members that an invite names, and `member` relays.
 
 mod member;
 
 use super::{Context, Membership};
 use crate::handshake_limiter::address_of;
-use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAY_INTERVAL, ENROLMENT_RELAYED_PER_ADMIN_MAX,
-    ENROLMENT_RELAYING_MEMBERS_MAX, FULL_MESH_MAX, REVIEW_INTERVAL,
-};
-use crate::members::{may_admit, seconds_left};
+use crate::limits::{CALLED_INVITES_MAX, ENROLMENT_LIFE, ENROLMENT_RELAYING_MEMBERS_MAX};
+use crate::members::may_admit;
 use crate::node::router::announced_candidates;
 use crate::open::Prefix;
 use nat::Remote;
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use wire::address::is_private;
-use wire::control::Message;
 use wire::enrolment::{CONTACT_CANDIDATES_MAX, CONTACTS_MAX, Contact};
 use wire::invite::ADDRESSES_MAX;
 use wire::limiter::Window;
@@ -67,20 +61,6 @@ impl JoinerPath {
     }
 }
 
-/// When we announced an invite to a member, and when to repeat or withdraw that.
-struct InviteAnnouncement {
-    at: Instant,
-    next: Instant,
-}
-
-/// An invite that an admin has announced to us.
-struct RelayedInvite {
-    invite: InviteId,
-    mac_key: [u8; 32],
-    admin: NodeId,
-    until: Instant,
-}
-
 /// A joiner whose datagrams we relay.
 struct RelayedJoiner {
     number: u64,
@@ -94,158 +74,44 @@ struct RelayedJoiner {
     unanswered: u8,
 }
 
-/// The state of both sides: `announced` and `chosen` are the admin's, the rest is the member's.
+/// The joiners whose datagrams we relay.
 #[derive(Default)]
 pub(super) struct EnrolmentRelay {
-    announced: BTreeMap<(NodeId, InviteId), InviteAnnouncement>,
-    /// The latest choice of relaying members, and its time.
-    chosen: Option<(Vec<NodeId>, Instant)>,
-    relayed: Vec<RelayedInvite>,
     joiners: Vec<RelayedJoiner>,
     /// Datagrams of joiners that were relayed in the current second.
     window: Window,
 }
 
 impl EnrolmentRelay {
-    /// When to announce an invite again, or to remove expired state.
+    /// When to call [`EnrolmentRelay::forget`].
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let announced = self.announced.values().map(|announced| announced.next);
-        let relayed = self.relayed.iter().map(|relayed| relayed.until);
-        announced
-            .chain(relayed)
-            .chain(
-                self.joiners
-                    .iter()
-                    .map(|joiner| joiner.since + ENROLMENT_LIFE),
-            )
-            .min()
+        let ends = self.joiners.iter().map(|it| it.since + ENROLMENT_LIFE);
+        ends.min()
+    }
+
+    /// Forgets the joiners whose time is over.
+    pub(super) fn forget(&mut self, now: Instant) {
+        self.joiners.retain(|it| now < it.since + ENROLMENT_LIFE);
     }
 }
 
 impl Membership {
-    /// Announces our open invites to members, and withdraws the others.
-    pub(super) fn notify_relaying_members(&mut self, context: &Context<'_>, now: Instant) {
-        let open = self.open_invites(context.system_s);
-        if open.is_empty() && self.relay.announced.is_empty() {
-            return;
-        }
-        let members = self.choose_relaying_members(context, now);
-        let is_over = |(node, invite): &(NodeId, InviteId)| {
-            !members.contains(node) || !open.iter().any(|(id, _)| id == invite)
+    /// Our open invites, the latest first, as far as we answer their calls.
+    pub(crate) fn open_invites(&self, system_s: u64) -> impl Iterator<Item = InviteId> {
+        let invites = if self.is_admin() {
+            &self.invites[..]
+        } else {
+            &[]
         };
-        let over: Vec<_> = self
-            .relay
-            .announced
-            .extract_if(.., |key, _| is_over(key))
-            .collect();
-        for ((node, invite), _) in over {
-            self.send(
-                node,
-                Message::RelayEnrolment {
-                    invite,
-                    mac_key: [0; 32].into(),
-                    open_s: 0,
-                },
-            );
-        }
-        for node in members {
-            for (invite, open_s) in &open {
-                self.announce_invite(node, *invite, *open_s, context, now);
-            }
-        }
+        let open = invites
+            .iter()
+            .rev()
+            .filter(move |it| self.is_open(it, system_s));
+        open.map(|issued| issued.id).take(CALLED_INVITES_MAX)
     }
 
-    /// The choice reads all peers, and is needed after every input. So a node with many peers keeps it
-    /// for a while, unless it has lost one of these members.
-    fn choose_relaying_members(&mut self, context: &Context<'_>, now: Instant) -> Vec<NodeId> {
-        let is_linked = |node: &NodeId| context.peers.direct_remote(node).is_some();
-        if let Some((members, at)) = &self.relay.chosen
-            && context.peers.len() > FULL_MESH_MAX
-            && now < *at + REVIEW_INTERVAL
-            && !members.is_empty()
-            && members.iter().all(is_linked)
-        {
-            return members.clone();
-        }
-
-        let members = self.relaying_members(context);
-        self.relay.chosen = Some((members.clone(), now));
-        members
-    }
-
-    fn announce_invite(
-        &mut self,
-        node: NodeId,
-        invite: InviteId,
-        open_s: u64,
-        context: &Context<'_>,
-        now: Instant,
-    ) {
-        // After a new handshake, the member may have restarted and forgotten the invite.
-        let handshake = context
-            .peers
-            .get(&node)
-            .and_then(|peer| peer.last_handshake);
-        let is_due = |announced: &InviteAnnouncement| {
-            now >= announced.next || handshake.is_some_and(|handshake| handshake > announced.at)
-        };
-        if !self.relay.announced.get(&(node, invite)).is_none_or(is_due) {
-            return;
-        }
-        let Some(issued) = self.issued(&invite) else {
-            return;
-        };
-        let mac_key = wire::invite::mac_key(&issued.secret).into();
-        self.send(
-            node,
-            Message::RelayEnrolment {
-                invite,
-                mac_key,
-                open_s,
-            },
-        );
-        let next = now + Duration::from_secs(open_s).min(ENROLMENT_RELAY_INTERVAL);
-        self.relay
-            .announced
-            .insert((node, invite), InviteAnnouncement { at: now, next });
-    }
-
-    /// Our open invites with the seconds that they remain open: the latest ones, as many as a
-    /// member accepts.
-    pub(crate) fn open_invites(&self, system_s: u64) -> Vec<(InviteId, u64)> {
-        if !self.is_admin() {
-            return vec![];
-        }
-        let open = self.invites.iter().rev().filter_map(|issued| {
-            // A joiner that has just used the invite may have to request its answer again, perhaps
-            // through a member.
-            let is_asked = self
-                .relay
-                .announced
-                .keys()
-                .any(|(_, invite)| *invite == issued.id)
-                && self
-                    .issuer_state
-                    .used
-                    .iter()
-                    .any(|used| used.invite == issued.id);
-            let left_s = if self.is_open(issued, system_s) {
-                seconds_left(issued.expires_s, system_s)
-            } else {
-                0
-            };
-            let open_s = if is_asked {
-                left_s.max(ENROLMENT_LIFE.as_secs())
-            } else {
-                left_s
-            };
-            (open_s > 0).then_some((issued.id, open_s))
-        });
-        open.take(ENROLMENT_RELAYED_PER_ADMIN_MAX).collect()
-    }
-
-    /// Members that relay enrolments for us: anchors first, then admins, then those that already
-    /// do. Members behind NATs are chosen only if there are no others, because a joiner would
+    /// Members that relay enrolments for us: anchors first, then admins, then the nearest.
+    /// Members behind NATs are chosen only if there are no others, because a joiner would
     /// probably not reach them.
     pub(crate) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
@@ -255,19 +121,8 @@ impl Membership {
             links.retain(|(node, _)| can_be_dialled(node, context));
         }
         let anchors = context.peers.anchors(context.topology);
-        let is_announced = |node: &NodeId| {
-            self.relay
-                .announced
-                .keys()
-                .any(|(announced, _)| announced == node)
-        };
         links.sort_by_cached_key(|(node, ms)| {
-            (
-                !anchors.contains(node),
-                !self.members.is_admin(node),
-                !is_announced(node),
-                *ms,
-            )
+            (!anchors.contains(node), !self.members.is_admin(node), *ms)
         });
         links
             .into_iter()
@@ -356,17 +211,10 @@ impl Membership {
         public_first(candidates)
     }
 
-    /// Number of invites that we relay for, and the numbers of their joiners.
+    /// The numbers of the joiners that we relay for.
     #[cfg(test)]
-    pub(crate) fn relays_for(&self) -> (usize, Vec<u64>) {
-        (
-            self.relay.relayed.len(),
-            self.relay
-                .joiners
-                .iter()
-                .map(|joiner| joiner.number)
-                .collect(),
-        )
+    pub(crate) fn relayed_joiners(&self) -> Vec<u64> {
+        self.relay.joiners.iter().map(|it| it.number).collect()
     }
 }
 

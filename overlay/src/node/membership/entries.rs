@@ -13,7 +13,7 @@ use ledger::{Cause, Changes, Decision, Entry, Exchange, Statement, WriteError};
 use wire::control::Message;
 use wire::ledger::LedgerMessage;
 use wire::limiter::TokenBucket;
-use wire::{EntryId, NodeId, Revision};
+use wire::{EntryId, NodeId};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
@@ -295,9 +295,6 @@ impl Membership {
     pub(super) fn release_entries(&mut self, length: u32, context: &Context<'_>) {
         let entries = self.members.ledger.handle_saved(length);
         self.push_entries(&entries, context);
-        for entry in &entries {
-            self.tell_version_0_2(entry, context);
-        }
     }
 
     pub(super) fn push_entries(&mut self, entries: &[Entry], context: &Context<'_>) {
@@ -326,13 +323,13 @@ impl Membership {
 impl Membership {
     /// Begins the exchange with a peer that has connected.
     pub(crate) fn handle_connected(&mut self, node: NodeId, context: &Context<'_>) {
-        if speaks_ledger(&node, context) {
-            self.entries.exchange.handle_connected(node, context.now);
-        }
+        self.entries.exchange.handle_connected(node, context.now);
+        self.offer_proofs(node);
     }
 
     pub(crate) fn handle_disconnected(&mut self, node: &NodeId) {
         self.entries.exchange.handle_disconnected(node);
+        self.proofs.handle_disconnected(node);
     }
 
     pub(crate) fn handle_ledger(
@@ -427,7 +424,7 @@ impl Membership {
 
     pub(super) fn send_ledger_messages(&mut self, context: &Context<'_>) {
         while let Some((node, message)) = self.entries.exchange.poll_output() {
-            if speaks_ledger(&node, context) {
+            if context.peers.get(&node).is_some_and(Peer::has_session) {
                 self.send(node, Message::Ledger(message));
             } else {
                 self.entries.exchange.handle_disconnected(&node);
@@ -449,7 +446,7 @@ impl Membership {
 impl Membership {
     /// Reports what has changed since the last call. The router calls it after every input.
     pub(crate) fn settle(&mut self, context: &Context<'_>) {
-        self.import(context);
+        self.assume_facts(context);
         self.review_doubt(context);
         self.members.review_provisional();
         if !self.entries.is_write_held && std::mem::take(&mut self.entries.needs_write) {
@@ -514,10 +511,4 @@ pub(super) fn if_permitted<T>(decided: Result<T, CommandError>) -> Result<(), Co
         Ok(_) | Err(CommandError::LedgerFull | CommandError::OwnerBlocked(_)) => Ok(()),
         Err(error) => Err(error),
     }
-}
-
-/// Whether we have a session with a node that follows the ledger.
-pub(super) fn speaks_ledger(node: &NodeId, context: &Context<'_>) -> bool {
-    let peer = context.peers.get(node);
-    peer.and_then(Peer::revision) >= Some(Revision::NINTH)
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use ledger::{Cause, Decision};
 use wire::control::Message;
 use wire::epoch::EpochMessage;
-use wire::{Commitment, Kind, NetworkSecret, NodeId};
+use wire::{Commitment, NetworkSecret, NodeId};
 
 use super::{Context, Membership, MembershipOutput};
 use crate::drops::DropReason;
@@ -78,10 +78,7 @@ impl Membership {
             return;
         }
         let key = members.ledger.network_key();
-        let in_records = || members.importer.network_key(&members.ledger);
-        let latest = key
-            .map(|key| (key.epoch, key.commitment))
-            .or_else(in_records);
+        let latest = key.map(|key| (key.epoch, key.commitment));
 
         // A joiner has a later secret than the first entries that it receives.
         let current = members.network.secrets.current().epoch();
@@ -129,10 +126,6 @@ impl Membership {
 
     /// Schedules a new secret if a removed machine may know the latest, or if no peer has it.
     fn schedule_epoch(&mut self, is_exposed: bool, context: &Context<'_>) {
-        // Machines with version 0.2 would not learn it.
-        let may_rotate = self.is_admin()
-            && !self.upgrade.is_disabled
-            && self.old_members(context.peers).next().is_none();
         let lost = self
             .epochs
             .request
@@ -144,7 +137,7 @@ impl Membership {
             lost
         };
 
-        let at = at.filter(|_| may_rotate);
+        let at = at.filter(|_| self.is_admin());
         let at = at.map(|at| self.not_before_pause(at) + EPOCH_STAGGER * self.stagger());
         self.epochs.due = match self.epochs.due {
             Some(due) if is_exposed => at.map(|at| at.min(due)),
@@ -258,19 +251,6 @@ impl Membership {
         }
         if self.members.is_admin(&node) {
             self.ask_for_credential(context);
-        }
-
-        // A node with version 0.2 accepts a secret only after the record of its epoch.
-        let shown = context.peers.get(&node).and_then(|peer| peer.epoch);
-        let current = self.members.network.secrets.current().epoch();
-        let own = self.commitment().to_string();
-        let mut records = context.registry.of_kind(Kind::Epoch);
-        if shown.is_some_and(|epoch| epoch < current)
-            && let Some(record) = records.find(|record| record.body().name == own)
-        {
-            let record = Box::new(record.clone());
-            self.push(MembershipOutput::SendRecord { to: node, record });
-            self.send_secret(node, context);
         }
     }
 

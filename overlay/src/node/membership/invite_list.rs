@@ -12,7 +12,6 @@ use super::{Context, Membership, MembershipOutput};
 use crate::limits::ID_PREFIX_MIN;
 use crate::members::{is_remembered, seconds_left};
 use crate::node::{CommandError, InviteState, InviteView};
-use crate::state::StateFile;
 
 /// Notes.
 impl Membership {
@@ -86,10 +85,8 @@ impl Membership {
 
         let is_obsolete = |record: &&Record| {
             let content = record.content(&self.members.id());
-            let is_kept = content.is_ok_and(|it| {
-                self.members
-                    .keeps(record, &it, context.system_s, context.network_s)
-            });
+            let is_kept = content
+                .is_ok_and(|it| self.members.keeps(&it, context.system_s, context.network_s));
             !is_kept || !self.members.is_admin(&record.body().owner)
         };
         let notes = context.registry.of_kind(Kind::InviteNote);
@@ -126,7 +123,6 @@ impl Membership {
         let mut views: Vec<_> = invites
             .map(|it| self.view_of(it, registry, unix_s))
             .collect();
-        views.extend(self.old_views(unix_s));
         views.sort_by_key(|view| view.terms.expires_s);
         views
     }
@@ -165,43 +161,14 @@ impl Membership {
             InviteState::Expired
         };
         InviteView {
-            state,
-            use_count,
-            ..self.open_view(invite.maker, terms, nodes, unix_s)
-        }
-    }
-
-    fn open_view(
-        &self,
-        maker: NodeId,
-        terms: &wire::invite::Terms,
-        nodes: Vec<NodeId>,
-        unix_s: u64,
-    ) -> InviteView {
-        InviteView {
             terms: terms.clone(),
-            maker: self.members.name_of(&maker),
+            maker: self.members.name_of(&invite.maker),
             replaces: terms.replaces.map(|node| self.members.name_of(&node)),
-            state: InviteState::Open,
+            state,
             left_s: seconds_left(terms.expires_s, unix_s),
-            use_count: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
+            use_count,
             machines: nodes.iter().map(|it| self.members.name_of(it)).collect(),
         }
-    }
-
-    /// The open invites of the admins that run version 0.2.
-    fn old_views(&self, unix_s: u64) -> Vec<InviteView> {
-        let mut views = vec![];
-        for (maker, terms, used) in self.members.importer.open_invites() {
-            let is_open = self.members.invite(&terms.id).is_none()
-                && self.members.is_admin(&maker)
-                && seconds_left(terms.expires_s, unix_s) > 0
-                && terms.uses.is_none_or(|uses| used.len() < uses as usize);
-            if is_open {
-                views.push(self.open_view(maker, terms, used.iter().copied().collect(), unix_s));
-            }
-        }
-        views
     }
 
     /// The number of machines that all admins have given a lease with an invite.
@@ -227,11 +194,12 @@ impl Membership {
                 || replaces.is_some_and(|old| self.members.machine_id(&old) == machine)
         };
         let related = self.members.invites(unix_s).filter(is_related);
-        let old = self.members.importer.open_invites();
-        let old = old
-            .filter(|(.., used)| used.contains(node))
-            .map(|(_, terms, _)| terms.id);
-        related.map(|invite| invite.terms().id).chain(old).collect()
+        let earlier = self.members.legacy().invites.iter();
+        let earlier = earlier.filter_map(|(id, it)| it.machines.contains(node).then_some(*id));
+        related
+            .map(|invite| invite.terms().id)
+            .chain(earlier)
+            .collect()
     }
 
     /// The entry of the invite that a node has joined with.
@@ -283,15 +251,6 @@ impl Membership {
             self.cancel_entry(entry, context)?;
         }
 
-        self.close_old_invite(id, context);
-        if let Some(issued) = self
-            .invites
-            .iter_mut()
-            .find(|it| it.id == id && it.entry.is_none())
-        {
-            issued.is_cancelled = Some(true);
-            self.push(MembershipOutput::Write(StateFile::Invites));
-        }
         Ok(view)
     }
 

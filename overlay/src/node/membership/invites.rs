@@ -316,9 +316,7 @@ impl Membership {
         is_ephemeral: bool,
         context: &mut Context<'_>,
     ) -> Result<Ipv4Addr, AddressError> {
-        // An admin with version 0.2 does not know our newcomers, and takes the lowest free address.
-        let has_old_admin = || self.old_members(context.peers).any(|it| it.roles.admin);
-        let seed = (is_ephemeral || has_old_admin()).then(|| context.random.u32());
+        let seed = is_ephemeral.then(|| context.random.u32());
         let range = self.members.range();
         let allocate = |taken: &Taken| match seed {
             Some(seed) => allocate_scattered_ipv4(range, taken, seed),

@@ -514,8 +514,8 @@ impl Membership {
     }
 }
 
-/// The refusal for one of our invites that has no entry: version 0.2 has used or cancelled it, or
-/// the entry is void or has not arrived.
+/// The refusal for one of our invites that has no entry: it has ended before the ledger, or the
+/// entry is void or has not arrived.
 fn refusal_without_entry(issued: &IssuedInvite, system_s: u64) -> EnrolmentRefusal {
     if issued.used_by.is_some() {
         EnrolmentRefusal::Used

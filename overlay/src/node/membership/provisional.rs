@@ -20,7 +20,6 @@ use routing::range::allocate_ipv4;
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::time::Instant;
-use wire::Revision;
 use wire::control::Message;
 use wire::credential::CLOCK_SKEW_S;
 use wire::enrolment::{Answer, EnrolmentRefusal, Offer, Request};
@@ -206,7 +205,7 @@ impl Membership {
         }
         for peer in context.peers.connected() {
             let is_responder = self.members.credentials(&peer.node).is_some_and(may_admit);
-            if is_responder && peer.revision() >= Some(Revision::NINTH) {
+            if is_responder {
                 let chain = chain.encode().into();
                 self.send(peer.node, Message::Credential { chain });
             }
@@ -228,7 +227,6 @@ impl Membership {
         Answer::Provisional {
             epoch: secret.epoch(),
             secret: (*secret.bytes()).into(),
-            record: None,
             contacts: self.contacts_among(self.relaying_members(context), way, context),
         }
     }

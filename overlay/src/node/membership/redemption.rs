@@ -97,14 +97,15 @@ impl Membership {
         let is_other = |it: &NodeId| it != node && !self.members.ledger.has_machine(it);
         let others = pending.chain(on_their_way).filter(is_other).count();
 
-        let in_records = self.issued(&terms.id).and_then(|issued| issued.limit());
-        let is_used_in_records = in_records.is_some_and(|limit| {
-            let earlier = self.members.importer.use_count(&terms.id);
+        let limit = self.issued(&terms.id).and_then(|issued| issued.limit());
+        let was_used_up = limit.is_some_and(|limit| {
+            let before = self.members.legacy().invites.get(&terms.id);
+            let earlier = before.map_or(0, |invite| invite.machines.len());
             let in_ledger = || self.members.ledger.uses_of(&invite.entry).count();
             earlier > 0 && earlier + in_ledger() >= limit as usize
         });
 
-        if is_used_in_records || invite.uses_left.is_some_and(|left| others >= left as usize) {
+        if was_used_up || invite.uses_left.is_some_and(|left| others >= left as usize) {
             return Err(EnrolmentRefusal::Used);
         }
         match self.members.end_of(invite) {

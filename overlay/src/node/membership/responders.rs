@@ -18,7 +18,7 @@ use wire::address::is_private;
 use wire::datagram::Enrolment;
 use wire::enrolment::Routing;
 use wire::open::LINK_ID;
-use wire::{InviteId, NodeId, Revision};
+use wire::{InviteId, NodeId};
 
 /// What we know about other responders.
 #[derive(Default)]
@@ -67,16 +67,8 @@ impl Membership {
         context: &Context<'_>,
         now: Instant,
     ) -> Option<NodeId> {
-        let invite = self.answerable(&message.invite);
-        let Some((invite, routing)) = invite.zip(Routing::of(message.conversation, message.body))
-        else {
-            // The joiner or the issuer has an older version, so only the issuer will do.
-            let issuer = self
-                .relay
-                .issuer_of(&message.invite)
-                .or(invite.map(|invite| invite.maker))?;
-            return context.peers.get(&issuer)?.is_connected().then_some(issuer);
-        };
+        let invite = self.answerable(&message.invite)?;
+        let routing = Routing::of(message.conversation, message.body)?;
         let responder = self.first_responder(invite, routing, context, now);
         (self.members.is_admin(&responder) || self.has_called_admins(context, now))
             .then_some(responder)
@@ -90,10 +82,7 @@ impl Membership {
         now: Instant,
     ) -> NodeId {
         let own = self.members.own();
-        let peers = context
-            .peers
-            .connected()
-            .filter(|peer| peer.revision() >= Some(Revision::NINTH));
+        let peers = context.peers.connected();
         let members = peers
             .filter_map(|peer| self.members.credentials(&peer.node))
             .filter(|claims| may_admit(claims));

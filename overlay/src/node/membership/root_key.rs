@@ -6,7 +6,6 @@ use std::time::Instant;
 use ed25519_dalek::SigningKey;
 use ledger::{AuthorityTerms, Decision, Note};
 use registry::Registry;
-use wire::Revision;
 use wire::record::{Content, Key};
 use wire::recovery::SHARES;
 use wire::{Claims, InviteId, Kind, Name, NodeId, RecoveryKey};
@@ -52,10 +51,7 @@ impl Loans {
 /// A change of the stored root key. It waits until the entries of its command are on disk.
 pub(super) enum RootKeyChange {
     Copied,
-    Restored {
-        root: Box<SigningKey>,
-        adopts_credential: bool,
-    },
+    Restored(Box<SigningKey>),
     Erased,
 }
 
@@ -190,13 +186,9 @@ impl Membership {
         })?;
 
         // Peers may know of a revocation that we do not, even if we are an admin. The new credential
-        // shows them that they lack an entry of the root key. But version 0.2 cannot read it.
-        let is_readable = self.members.ledger.verdict().is_upgraded
-            || self.members.credential().revision() >= Revision::NINTH;
-        self.root_key_changes.push(RootKeyChange::Restored {
-            root: Box::new(root),
-            adopts_credential: was_revoked || is_readable,
-        });
+        // shows them that they lack an entry of the root key.
+        self.root_key_changes
+            .push(RootKeyChange::Restored(Box::new(root)));
         Ok(Selected::from(&own))
     }
 
@@ -264,16 +256,13 @@ impl Membership {
             match change {
                 RootKeyChange::Copied => {}
                 RootKeyChange::Erased => self.members.network.root = None,
-                RootKeyChange::Restored {
-                    root,
-                    adopts_credential,
-                } => {
+                RootKeyChange::Restored(root) => {
                     self.members.network.root = Some(*root);
                     let granted = self
                         .members
                         .ledger
                         .granted_credential(self.members.own_id());
-                    if adopts_credential && let Some(granted) = granted {
+                    if let Some(granted) = granted {
                         self.adopt(granted, context);
                     }
                 }

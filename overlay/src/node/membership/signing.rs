@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use ledger::{Keys, Standing};
 use wire::control::Message;
 use wire::credential::{CHAIN_LENGTH_MAX, LeasedInvite};
-use wire::{Chain, Claims, KeyBinding, Name, NodeId, Revision, Roles};
+use wire::{Chain, Claims, KeyBinding, Name, NodeId, Roles};
 
 use super::{Context, Membership};
 use crate::drops::DropReason;
@@ -82,21 +82,17 @@ impl Membership {
         claims
     }
 
-    /// Whether peers that lack some entries would refuse our credential. We keep an old one while
-    /// machines with version 0.2 must read it.
+    /// Whether peers that lack some entries would refuse our credential.
     fn wants_credential(&self) -> bool {
         let own = self.members.credential();
         let ledger = &self.members.ledger;
-        let is_weak = match ledger.standing(&own.claims().node, Some(own)) {
+        match ledger.standing(&own.claims().node, Some(own)) {
             Standing::Member => own.is_provisional() || ledger.is_former_admin(&own.guarantor()),
             Standing::Pending(invite) => invite.terms().is_only_counted(),
-            Standing::Leased
-            | Standing::PendingInRecords
-            | Standing::Undecided
-            | Standing::Suspended
-            | Standing::Refused => false,
-        };
-        is_weak && (own.revision() >= Revision::NINTH || ledger.verdict().is_upgraded)
+            Standing::Leased | Standing::Undecided | Standing::Suspended | Standing::Refused => {
+                false
+            }
+        }
     }
 
     /// Asks a connected admin for a new credential, if we want one.
@@ -153,7 +149,6 @@ impl Membership {
             Standing::Leased if shown.claims().invite.is_some() => Some(shown.clone()),
             Standing::Leased
             | Standing::Pending(_)
-            | Standing::PendingInRecords
             | Standing::Undecided
             | Standing::Suspended
             | Standing::Refused => None,

@@ -71,10 +71,6 @@ impl Membership {
         }
 
         let standing = self.members.ledger.standing(&claims.node, Some(chain));
-        if standing == Standing::PendingInRecords && status == Status::Undecided {
-            return Some(HandshakeRefusal::NotYetValid);
-        }
-
         // Our clock may refuse a new pending join, but it does not end one that we know.
         let is_new =
             matches!(standing, Standing::Pending(_)) && self.members.chain(&claims.node).is_none();
@@ -86,7 +82,7 @@ impl Membership {
     /// Stores a verified credential from a handshake or a record.
     pub(crate) fn handle_credential(&mut self, chain: Chain) {
         let node = chain.claims().node;
-        if node != self.members.own_id() && !self.is_beyond_cut(&chain) {
+        if node != self.members.own_id() {
             self.members.note_chain(chain);
         }
         if self.members.credentials(&node).is_some() {

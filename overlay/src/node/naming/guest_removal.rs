@@ -4,11 +4,11 @@ use crate::node::CommandError;
 use crate::node::NamingCommands;
 use crate::node::NamingQueries;
 use ledger::Decision;
+use ledger::RemovedGuest;
 use policy::files::guest_tags;
 use registry::ZoneGuest;
 use std::time::Instant;
 use wire::Name;
-use wire::record::RemovedGuest;
 
 /// The result of [`crate::NamingCommands::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]

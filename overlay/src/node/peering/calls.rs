@@ -193,7 +193,7 @@ impl Calls {
             && (peers.missing().any(is_expected)
                 || (may_move_unnoticed && peers.connected().any(is_distant)));
         let awaits_joiner =
-            situation.awaits_link || !membership.open_invites(context.system_s).is_empty();
+            situation.awaits_link || membership.open_invites(context.system_s).next().is_some();
 
         let issuers = membership.stand_ins().map(|(issuer, _)| issuer);
         let mut owners = distinct(issuers, STAND_IN_SLOTS_MAX);

@@ -31,7 +31,7 @@ use nat::{Escalation, EscalationLevel, Punch, Remote, Side, SocketId, Strategy, 
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::record::CANDIDATES_MAX;
-use wire::{Dependence, NodeId, Ports, Revision};
+use wire::{Dependence, NodeId, Ports};
 
 /// State of the search for a direct path to one peer.
 #[derive(Default)]
@@ -178,11 +178,8 @@ impl Puncher {
         };
 
         let primary = peer.paths.primary();
-        // Earlier revisions ignore requests unless they are relayed themselves.
-        let may_leave_backup =
-            peer.paths.is_on_backup() && peer.revision() >= Some(Revision::NINTH);
         let needs_path =
-            peer.is_connected() && (peer.primary_circuit().is_some() || may_leave_backup);
+            peer.is_connected() && (peer.primary_circuit().is_some() || peer.paths.is_on_backup());
         let punching = &mut peer.punching;
         if !needs_path {
             punching.relayed_since = None;

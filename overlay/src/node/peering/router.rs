@@ -26,7 +26,7 @@ use std::time::Instant;
 use wire::control::{Message, StreamRequest};
 use wire::datagram::Response;
 use wire::record::LighthouseAccess;
-use wire::{Candidate, Dependence, NodeId, Revision};
+use wire::{Candidate, Dependence, NodeId};
 
 impl Peering {
     pub(crate) fn new(params: &Params, random: &mut Random, now: Instant) -> Self {
@@ -467,7 +467,6 @@ impl Peering {
 
     fn terms_for(&self, node: &NodeId, context: &Context<'_>) -> PathTerms {
         let transport = &*context.transport;
-        let is_understood = transport.revision_with(node) >= Revision::NINTH;
         let stream = if transport.is_stream_forced {
             Some(StreamRequest::Forced)
         } else {
@@ -477,9 +476,9 @@ impl Peering {
                 .and_then(|peer| peer.paths.stream_request())
         };
         PathTerms {
-            accepts_shaping: self.shaping.accepts_from(node, transport),
-            is_metered: is_understood && context.directory.is_metered(&context.own),
-            stream: stream.filter(|_| is_understood),
+            accepts_shaping: self.shaping.is_enabled(),
+            is_metered: context.directory.is_metered(&context.own),
+            stream,
         }
     }
 

@@ -27,7 +27,7 @@ use wire::control::Message;
 /// Notes that a new session encrypts.
 pub(super) fn handle_session(peer: &mut Peer, now: Instant) {
     peer.secrecy.renew();
-    if peer.supports_ml_kem() {
+    if peer.has_session() {
         peer.secrecy.note_session(peer.may_carry_packets(), now);
     }
 }
@@ -41,7 +41,7 @@ pub(super) fn handle_waiting_packet(peer: &mut Peer, now: Instant) {
     // seconds, and earlier restarts would keep them from ever finishing.
     let exchange_time = peer.two_round_trips().unwrap_or(HANDSHAKE_LIFE);
     let is_old = |held: &TimedSession| now >= held.created_at + KEM_RESTART + exchange_time;
-    if peer.supports_ml_kem() && peer.sessions.current().is_some_and(is_old) {
+    if peer.sessions.current().is_some_and(is_old) {
         peer.retry_now(now);
     }
 }

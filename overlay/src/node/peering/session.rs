@@ -42,7 +42,7 @@ impl SessionTable {
         context: &mut Context<'_>,
         now: Instant,
     ) {
-        let leads = revision >= Revision::THIRD && context.own < node;
+        let leads = context.own < node;
         let terms = Terms {
             revision,
             is_post_quantum,

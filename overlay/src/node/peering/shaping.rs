@@ -15,8 +15,8 @@ use crate::tables::ShapingFigures;
 use nat::{Diversion, Remote, SocketId};
 use shaper::Copying;
 use std::time::Instant;
+use wire::NodeId;
 use wire::control::StreamRequest;
-use wire::{NodeId, Revision};
 
 /// The settings of shaping.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -90,9 +90,9 @@ impl ShapingParams {
         }
     }
 
-    /// Whether to tell a peer that we accept shaped datagrams.
-    pub(super) fn accepts_from(&self, node: &NodeId, transport: &Transport) -> bool {
-        self.is_enabled && transport.revision_with(node) >= Revision::EIGHTH
+    /// Whether we accept shaped datagrams.
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     pub(crate) fn view(&self, peer: &Peer) -> ShapingView {
@@ -120,7 +120,7 @@ impl ShapingParams {
         transport: &mut Transport,
         now: Instant,
     ) {
-        let is_enabled = self.accepts_from(&node, transport);
+        let is_enabled = self.is_enabled;
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
@@ -208,14 +208,12 @@ fn review_rate(peer: &mut Peer, now: Instant) {
     if measured.is_saturated {
         peer.paths.handle_saturation(measured.rate);
     }
-    if peer.revision() >= Some(Revision::NINTH) {
-        let delivery = nat::Delivery {
-            rate: measured.rate,
-            stream_rate: measured.stream_rate,
-            is_saturated: measured.is_saturated,
-            limits_tcp: measured.limits_tcp,
-            has_intact_call: measured.has_intact_call,
-        };
-        peer.paths.handle_delivery(delivery, now);
-    }
+    let delivery = nat::Delivery {
+        rate: measured.rate,
+        stream_rate: measured.stream_rate,
+        is_saturated: measured.is_saturated,
+        limits_tcp: measured.limits_tcp,
+        has_intact_call: measured.has_intact_call,
+    };
+    peer.paths.handle_delivery(delivery, now);
 }

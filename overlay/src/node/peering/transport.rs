@@ -21,7 +21,7 @@ use std::sync::Arc;
 use wire::control::Message;
 use wire::datagram::{HEADER_LENGTH, LABEL_LENGTH, TAG_LENGTH, write_label};
 use wire::icmp::Unreachable;
-use wire::{NodeId, Revision, cbor};
+use wire::{NodeId, cbor};
 
 /// The tables that sending needs, and the queue of outputs.
 #[derive(Default)]
@@ -221,7 +221,6 @@ impl Transport {
                     .filter(|path| way(*path).is_some())
                     .collect(),
                 copying: peer.shaping.copying,
-                accepts_shaped_vwires: peer.revision() >= Some(Revision::NINTH),
                 mtu: peer.path_mtu.mtu(),
                 shared: peer.shared.clone(),
                 filter: None,
@@ -230,13 +229,5 @@ impl Transport {
         };
 
         self.peers.positions().iter().map(row).collect()
-    }
-
-    /// The revision of the session with a peer; the first one if there is no session.
-    pub(super) fn revision_with(&self, node: &NodeId) -> Revision {
-        self.peers
-            .get(node)
-            .and_then(Peer::revision)
-            .unwrap_or(Revision::FIRST)
     }
 }

@@ -3,11 +3,10 @@
 
 use crate::node::PeeringCommands;
 use crate::node::PeeringQueries;
-use crate::peer::Peer;
 use crate::vwire::{VwireEnd, VwirePath};
 use policy::files;
 use std::time::Instant;
-use wire::{NodeId, Revision};
+use wire::NodeId;
 
 impl PeeringCommands<'_> {
     /// Opens an end, whose packets leave through [`crate::Port::Vwire`] with this number, and keeps
@@ -43,22 +42,17 @@ impl PeeringQueries<'_> {
             return Some(VwirePath {
                 name,
                 is_ready: true,
-                is_outdated: false,
                 mtu: None,
             });
         }
 
         let peer = self.node.transport.peers.get(peer);
-        let is_outdated = peer
-            .and_then(Peer::revision)
-            .is_some_and(|revision| revision < Revision::FOURTH);
-        let is_ready = peer.is_some_and(|peer| self.node.transport.can_send(peer)) && !is_outdated;
+        let is_ready = peer.is_some_and(|peer| self.node.transport.can_send(peer));
         let assumed = || self.node.peering.roster.assumed_mtu();
         let mtu = peer.map_or_else(assumed, |peer| peer.path_mtu.mtu());
         Some(VwirePath {
             name,
             is_ready,
-            is_outdated,
             mtu: Some(mtu.length),
         })
     }

@@ -39,7 +39,7 @@ pub enum MachineDetails {
         claims: Box<Claims>,
         /// The admin that has admitted it; `None` if the root key has.
         signer: Option<Name>,
-        /// Its system and version. Public members and older versions do not report them.
+        /// Its system and version. Public members do not report them.
         report: Option<MachineReport>,
         /// Whether it has proved that it holds the network's root key.
         has_root_key: bool,
@@ -190,7 +190,7 @@ impl PresenceQueries<'_> {
         }
     }
 
-    /// The system and version that a member reports. Public members and older versions report none.
+    /// The system and version that a member reports. Public members report none.
     #[must_use]
     pub fn machine_report_of(self, node: NodeId) -> Option<MachineReport> {
         if node == self.node.identity.node() {
@@ -199,8 +199,7 @@ impl PresenceQueries<'_> {
         let Content::MachineReport { report, .. } = self.held_machine_report(node)? else {
             return None;
         };
-        // After a downgrade, the last report stays behind.
-        (self.revision_of(&node) >= Some(Revision::SIXTH)).then_some(report)
+        Some(report)
     }
 
     /// Whether a node is known to hold the root key.
@@ -208,23 +207,6 @@ impl PresenceQueries<'_> {
         self.node
             .membership
             .holds_root_key(*node, self.node.directory.registry())
-    }
-
-    /// The highest protocol revision that a node is known to support.
-    pub(crate) fn revision_of(self, node: &NodeId) -> Option<Revision> {
-        let reported = self
-            .node
-            .members()
-            .credentials(node)
-            .and_then(|claims| self.node.access().machine_policy(claims).revision);
-        // Unlike handshakes and policy reports, this record survives a restart.
-        let has_report = self
-            .node
-            .directory
-            .registry()
-            .get(&Key::only(Kind::MachineReport, *node))
-            .is_some();
-        reported.or(has_report.then(|| Kind::MachineReport.revision()))
     }
 
     fn node_details(self, claims: &Claims, guests: Vec<Name>, now: Instant) -> MachineDetails {

@@ -67,7 +67,7 @@ impl Node {
     fn route_directory(&mut self, output: DirectoryOutput, now: Instant) {
         match output {
             DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
-            DirectoryOutput::Changed { content, is_lease } => self.apply(*content, is_lease, now),
+            DirectoryOutput::Changed { content } => self.apply(*content, now),
             DirectoryOutput::LeaseChanged {
                 record,
                 content,
@@ -80,7 +80,7 @@ impl Node {
                     |naming, context| naming.handle_ends(&keys, context, now),
                     now,
                 );
-                if keys.iter().any(|key| key.kind.has_credential()) {
+                if keys.iter().any(|key| key.kind == wire::Kind::Member) {
                     self.remove_ended_ephemerals(now);
                 }
             }

@@ -142,6 +142,7 @@ impl Node {
             StateFile::Contacts => self.transport.peers.encoded_contacts(self.members()),
             StateFile::Network => self.members().network.encode(),
             StateFile::Invites => state::encode(&self.membership.invites()),
+            StateFile::Legacy => state::encode(self.members().legacy()),
             StateFile::Services => self.naming.encode_services(),
             StateFile::Guests => self.naming.encode_guests(),
             StateFile::Leases => {

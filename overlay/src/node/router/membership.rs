@@ -59,12 +59,7 @@ impl Node {
             MembershipOutput::Publish { content, key } => {
                 self.publish_record(&content, &key, None, now)
             }
-            MembershipOutput::SendRecord { to, record } => {
-                self.with_directory(
-                    |directory, _| directory.send_record(&to, &record, None),
-                    now,
-                );
-            }
+            MembershipOutput::Proofs(proofs) => self.outputs.push_back(Output::Proofs(proofs)),
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
             MembershipOutput::Login(applicant, call) => {
@@ -105,19 +100,9 @@ impl Node {
 
     fn handle_own_claims(&mut self, now: Instant) {
         self.with_naming(|naming, context| naming.handle_own_credential(context), now);
-        self.peering_mut().review_older_peers(now);
         // We may have become an admin, which attests names.
         self.with_naming(|naming, context| naming.names_changed(context, now), now);
         self.review_certificates(now);
-    }
-
-    /// Takes the next step of the upgrade from version 0.2.
-    pub(in crate::node) fn review_upgrade(&mut self, now: Instant) {
-        let has_all_records = self.directory.has_agreement();
-        self.with_membership(
-            |membership, context| membership.review_upgrade(has_all_records, context),
-            now,
-        );
     }
 
     /// Does the regular upkeep of the other components.
@@ -126,11 +111,10 @@ impl Node {
         wake_connected(&mut self.transport, |_| true);
         self.clock_mut().review_clock(now);
         self.access_mut().report_policy(now);
-        self.peering_mut().review_older_peers(now);
         self.presence_mut().review_sightings(now);
         self.review_soft_state(now);
         self.review_dozing(now);
-        self.review_upgrade(now);
+        self.review_legacy(now);
         self.forget_refused(now);
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);

@@ -177,14 +177,8 @@ impl Node {
                     now,
                 );
             }
-            Message::RelayEnrolment {
-                invite,
-                mac_key,
-                open_s,
-            } => self.with_membership(
-                |membership, _| {
-                    membership.handle_relay_enrolment(node, invite, mac_key.into(), open_s, now)
-                },
+            Message::Legacy(message) => self.with_membership(
+                |membership, _| membership.handle_legacy_message(node, message),
                 now,
             ),
             Message::Enrolment { joiner, bytes } => self.with_membership(

@@ -10,9 +10,8 @@ use wire::record::{Content, Key};
 use wire::{Candidate, Kind, NetworkId, NodeId, Record};
 
 impl Node {
-    /// Applies the content of a record that cannot be withdrawn. `is_lease` tells whether it
-    /// expires.
-    pub(in crate::node) fn apply(&mut self, content: Content, is_lease: bool, now: Instant) {
+    /// Applies the content of a record that cannot be withdrawn.
+    pub(in crate::node) fn apply(&mut self, content: Content, now: Instant) {
         match content {
             Content::Member { chain, candidates } => {
                 let node = chain.claims().node;
@@ -23,26 +22,14 @@ impl Node {
             Content::InviteNote { by, note } => {
                 self.with_membership(|membership, _| membership.handle_note(by, &note), now);
             }
-            Content::Revocation { .. }
-            | Content::Reissue { .. }
-            | Content::Demotion { .. }
-            | Content::Epoch { .. }
-            | Content::Invite { .. }
-            | Content::Policy { .. }
-            | Content::GuestRemoval { .. } => self.with_membership(
-                |membership, context| membership.handle_old_record(&content, is_lease, context),
-                now,
-            ),
             Content::LinkState { node, state } => self.take_link_state(node, state, now),
             Content::Routes { node, offers } => {
                 self.naming
                     .handle_advertised_routes(node, offers, self.membership.members());
             }
             Content::ForwardingFaults { node, faults } => self.naming.handle_faults(node, faults),
-            // The rest of a report is read on demand.
-            Content::PolicyReport { node, .. } => self.peering_mut().review_older_peer(node, now),
-            // We only pass the event log of version 0.2 on.
-            Content::LogSeal { .. } | Content::LogEntry { .. } => {}
+            // It is read on demand.
+            Content::PolicyReport { .. } => {}
             Content::MachineReport { node, .. } => {
                 self.sightings.needs_review |= node == self.identity.node()
             }

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::address::is_internet;
-use wire::{Candidate, Dependence, Name, NatProfile, NodeId, Revision};
+use wire::{Candidate, Dependence, Name, NatProfile, NodeId};
 
 /// How packets travel to a peer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -416,15 +416,7 @@ impl StatusQueries<'_> {
         }
 
         for (node, state) in self.node.peering.link_states.topology().states() {
-            let revisions = self
-                .node
-                .transport
-                .peers
-                .get(node)
-                .and_then(|peer| peer.revisions);
-            let has_tls =
-                revisions.is_some_and(|revisions| revisions.highest() >= Revision::SEVENTH);
-            nodes.extend((has_tls && state.stream_port == Some(STREAM_PORT)).then_some(*node));
+            nodes.extend((state.stream_port == Some(STREAM_PORT)).then_some(*node));
         }
 
         nodes.retain(|node| {

@@ -93,28 +93,16 @@ impl StatusQueries<'_> {
     }
 
     /// Connected peers that get no packets, because their sessions are not post-quantum.
-    fn missing_secrets(self, now: Instant) -> Vec<Problem> {
-        let mut blocked = vec![];
-        let mut too_old = vec![];
-        for peer in self.node.transport.peers.values() {
-            if !peer.awaits_secret() || peer.awaits_eviction {
-                continue;
-            }
-            if !peer.supports_ml_kem() {
-                too_old.push(self.name(peer));
-            } else if peer.secrecy.is_overdue(now) && !peer.paths.is_overdue() {
-                blocked.push(self.name(peer));
-            }
-        }
-
-        let mut problems = vec![];
-        if !blocked.is_empty() {
-            problems.push(Problem::PostQuantumBlocked { machines: blocked });
-        }
-        if !too_old.is_empty() {
-            problems.push(Problem::PostQuantumUnsupported { machines: too_old });
-        }
-        problems
+    fn missing_secrets(self, now: Instant) -> Option<Problem> {
+        let is_blocked = |peer: &&Peer| {
+            peer.awaits_secret()
+                && !peer.awaits_eviction
+                && peer.secrecy.is_overdue(now)
+                && !peer.paths.is_overdue()
+        };
+        let blocked = self.node.transport.peers.values().filter(is_blocked);
+        let machines: Vec<String> = blocked.map(|peer| self.name(peer)).collect();
+        (!machines.is_empty()).then_some(Problem::PostQuantumBlocked { machines })
     }
 
     /// Machines that run with the same keys at the same time.
@@ -201,10 +189,7 @@ impl StatusQueries<'_> {
     }
 
     fn no_common_revision(self, machines: Vec<String>, theirs: Revisions) -> Problem {
-        let ours = self
-            .node
-            .members()
-            .usable(self.node.peering.initiator.revisions);
+        let ours = self.node.peering.initiator.revisions;
         let [theirs, ours] =
             [theirs, ours].map(|range| [range.lowest().number(), range.highest().number()]);
         Problem::NoCommonRevision {

@@ -2,7 +2,7 @@
 //! were off.
 
 use super::lab::{Lab, UNIX_S};
-use super::{revision, sharding};
+use super::sharding;
 use crate::limits::LEASES_DELAY;
 use crate::node::Node;
 use crate::state::StateFile;
@@ -420,38 +420,6 @@ fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
     lab.run(10 * SECOND);
     lab.restart(0);
     assert_eq!(seen(&lab, 0, "hub/x"), [], "a failed write is repeated");
-}
-
-#[test]
-fn older_revisions_receive_no_app_records_and_stay_synchronized() {
-    let mut lab = Lab::with_one_old(&["b", "c"], 1);
-    lab.machines[1].revisions = revision::range(1, 2);
-    lab.restart(1);
-    lab.run(3 * SECOND);
-    put(&mut lab, 0, "hub/x", "x", None).unwrap();
-    put(&mut lab, 2, "hub/x", "y", Some(600)).unwrap();
-    lab.run(5 * SECOND);
-    assert!(
-        [0, 2]
-            .into_iter()
-            .all(|at| seen(&lab, at, "hub/x").len() == 2)
-    );
-    let before = revision::compared(&lab, 1);
-    lab.run(60 * SECOND);
-    assert_eq!(
-        revision::compared(&lab, 1),
-        before,
-        "anti-entropy must be idle"
-    );
-    assert_eq!(
-        lab.machines[1]
-            .node
-            .directory()
-            .app_records()
-            .with_prefix(""),
-        []
-    );
-    assert_eq!(lab.drops(1, DropReason::Record), 0);
 }
 
 /// Waits until a machine has all records with a name, and returns their values.

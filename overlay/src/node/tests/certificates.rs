@@ -8,9 +8,9 @@ use crate::state::StateFile;
 use crate::x509::{self, DAY_S, Key};
 use crate::{CertificateError, CommandError, DropReason, Event, Node, PublishedService, Sharing};
 use std::time::Duration;
+use wire::Name;
 use wire::certificate::{CertificateMessage, Subject};
 use wire::control::Message;
-use wire::{Name, Revision, Revisions};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ZONE: &str = "home.internal";
@@ -317,7 +317,9 @@ fn a_replaced_ca_reaches_every_machine_and_never_returns() {
 
 #[test]
 fn a_network_of_version_0_2_keeps_its_long_intermediates_until_it_replaces_the_ca() {
-    let mut lab = started(Lab::with_one_old(&["b"], 1));
+    let mut lab = Lab::converted(&["b"]);
+    lab.start_all(&[0, 1]);
+    let mut lab = started(lab);
     assert_eq!(intermediate_days_left(&lab, 0), 729);
     lab.command(0, |node, now| {
         node.certificates_mut().replace_authority(None, now)
@@ -330,7 +332,7 @@ fn a_network_of_version_0_2_keeps_its_long_intermediates_until_it_replaces_the_c
 #[test]
 fn a_lost_ledger_does_not_count_as_one_of_version_0_2() {
     let scope = Lab::with(&[]).ledger(0).scope().clone();
-    assert!(!ledger::Ledger::new(scope).is_from_version_0_2());
+    assert!(!ledger::Ledger::new(scope).has_inheritance());
 }
 
 #[test]
@@ -451,8 +453,8 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
 }
 
 #[test]
-fn another_suffix_and_an_old_admin_are_explained() {
-    let mut lab = started(Lab::with_one_old(&["b"], 0));
+fn another_suffix_is_explained() {
+    let mut lab = started(Lab::with(&["b"]));
     serve(&mut lab, 1, web());
     lab.command(1, |node, now| {
         node.certificates_mut().handle_suffix("example", now)
@@ -463,9 +465,6 @@ fn another_suffix_and_an_old_admin_are_explained() {
         lab.machines[1].node.certificates().authority(lab.now),
         Err(CertificateError::OtherZone)
     );
-    lab.machines[0].revisions = Revisions::new(Revision::FIRST, Revision::FIFTH).unwrap();
-    restart(&mut lab, 0);
-    assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OldAdmins));
 }
 
 #[test]

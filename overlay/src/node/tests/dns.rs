@@ -1,6 +1,6 @@
 //! The DNS records and name servers that admins enter.
 
-use super::lab::{Lab, old_revisions};
+use super::lab::Lab;
 use super::log::{lines, log};
 use super::policy::{self as rules, heal, isolate, reaches};
 use super::service::{name, publish, web};
@@ -262,41 +262,6 @@ fn a_new_service_keeps_its_name_when_it_becomes_the_target_of_an_alias() {
     add_alias_of_web(&mut lab);
     lab.run(SETTLE);
     assert_eq!(publishers(&lab), ["b"]);
-}
-
-#[test]
-fn a_machine_with_version_0_2_is_named_because_it_misses_new_entries() {
-    let mut lab = Lab::with_one_old(&["b", "c"], 1);
-    lab.run(SETTLE);
-
-    let peering = lab.machines[0].node.peering();
-    assert_eq!(peering.machines_without_ledger(), [name("b")]);
-}
-
-#[test]
-fn a_machine_that_reports_its_upgrade_is_not_called_old_because_of_an_earlier_handshake() {
-    let mut lab = Lab::with(&["b"]);
-    lab.run(SETTLE);
-
-    // In a large network, the report arrives without a new handshake.
-    let b = lab.machines[1].node.members().own_id();
-    let peer = lab.machines[0].node.transport.peers.get_mut(&b).unwrap();
-    peer.revisions = Some(old_revisions());
-
-    let peering = lab.machines[0].node.peering();
-    assert_eq!(peering.machines_without_ledger(), []);
-}
-
-#[test]
-fn a_machine_that_is_off_is_not_called_old_after_a_restart() {
-    let mut lab = Lab::with(&["b"]);
-    lab.run(SETTLE);
-    lab.machines[1].is_up = false;
-    lab.restart(0);
-    lab.run(SETTLE);
-
-    let peering = lab.machines[0].node.peering();
-    assert_eq!(peering.machines_without_ledger(), []);
 }
 
 #[test]

@@ -3,15 +3,14 @@
 use super::lab::{Flight, Lab, any_member};
 use crate::joiner::JoinError;
 use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAYED_PER_ADMIN_MAX, ENROLMENT_RELAYING_MEMBERS_MAX, JOINERS_MAX,
-    JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
+    ENROLMENT_LIFE, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use crate::{DropReason, InviteRequest};
 use nat::Remote;
 use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, OVERHEAD, write_enrolment};
-use wire::enrolment::EnrolmentRefusal;
+use wire::enrolment::{EnrolmentRefusal, FIRST_LENGTH, Routing};
 use wire::invite::{ADDRESSES_MAX, InviteRole};
 use wire::{Candidate, Invite, InviteId, cbor};
 
@@ -21,7 +20,6 @@ const SECOND: Duration = Duration::from_secs(1);
 fn settled(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.run(ENROLMENT_LIFE + SECOND);
-    (0..lab.machines.len()).for_each(|at| assert_eq!(relayed_invite_count(&lab, at), 0));
     lab
 }
 
@@ -43,17 +41,23 @@ fn is_enrolment(flight: &Flight) -> bool {
     matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)))
 }
 
-fn relayed_invite_count(lab: &Lab, at: usize) -> usize {
-    lab.machines[at].node.membership.relays_for().0
+/// Whether a machine accepts the joiners of an invite.
+fn knows(lab: &Lab, at: usize, invite: &Invite) -> bool {
+    let mut keys = lab.machines[at].node.membership.invite_keys();
+    keys.any(|(id, _)| id == invite.id)
+}
+
+fn conversation(n: u8) -> u32 {
+    Routing::Ranked.conversation(&[n; FIRST_LENGTH])
 }
 
 fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
-    lab.machines[at].node.membership.relays_for().1
+    lab.machines[at].node.membership.relayed_joiners()
 }
 
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
 fn first(lab: &Lab, at: usize, n: u8, invite: InviteId, key: [u8; 32]) -> Flight {
-    let bytes = write_enrolment(1, &invite, u32::from(n), &[7; 32], &key);
+    let bytes = write_enrolment(1, &invite, conversation(n), &[n; FIRST_LENGTH], &key);
     Flight {
         from: Remote::udp(([198, 51, 100, n], 9).into()),
         to: lab.machines[at].remote,
@@ -72,7 +76,7 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 1);
+    assert!(knows(&lab, 1, &invite));
     let [a, b] = [0, 1].map(|at| lab.machines[at].remote.candidate().unwrap());
     assert_eq!(invite.addresses, [a, b]);
     let applicant = lab.apply(&invite, "c");
@@ -126,36 +130,16 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
 }
 
 #[test]
-fn three_members_relay_an_invite_and_a_lost_one_is_replaced() {
-    let mut lab = settled(&["b", "c", "d", "e"]);
-    lab.invite(0, &any_member());
-    lab.run(SECOND);
-    let telling = |lab: &Lab| -> Vec<usize> {
-        (1..5)
-            .filter(|at| relayed_invite_count(lab, *at) == 1)
-            .collect()
-    };
-    let told = telling(&lab);
-    assert_eq!(told.len(), ENROLMENT_RELAYING_MEMBERS_MAX);
-    lab.command(told[0], |node, now| node.close(now));
-    lab.machines[told[0]].is_up = false;
-    lab.run(SECOND);
-    assert_eq!(
-        telling(&lab).len(),
-        ENROLMENT_RELAYING_MEMBERS_MAX + 1,
-        "one more member than {told:?} must relay"
-    );
-}
-
-#[test]
-fn a_restarted_member_is_asked_to_relay_again() {
+fn a_restarted_member_still_relays() {
     let mut lab = settled(&["b"]);
-    lab.invite(0, &any_member());
-    lab.run(SECOND);
+    cut_off(&mut lab, 0);
+    let invite = lab.invite(0, &any_member());
+    lab.run(10 * SECOND);
     lab.restart(1);
-    assert_eq!(relayed_invite_count(&lab, 1), 0);
     lab.run(3 * SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 1);
+    let applicant = lab.apply(&invite, "c");
+    lab.run(2 * SECOND);
+    assert!(matches!(lab.applicants[applicant].outcome, Some(Ok(_))));
 }
 
 #[test]
@@ -167,7 +151,7 @@ fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
     lab.run(SECOND);
     lab.command(0, |node, _| node.forget_invite(&invite.id));
     lab.run(SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 0);
+    assert!(!knows(&lab, 1, &invite));
     let applicant = lab.apply(&invite, "c");
     lab.run(21 * SECOND);
     assert_eq!(lab.refusal_of(applicant), JoinError::NoAnswer);
@@ -178,7 +162,7 @@ fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
 }
 
 #[test]
-fn a_used_invite_is_rejected_and_soon_ignored() {
+fn a_used_invite_is_rejected_and_its_joiners_are_forgotten() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
     let invite = lab.invite(0, &any_member());
@@ -192,16 +176,12 @@ fn a_used_invite_is_rejected_and_soon_ignored() {
         lab.refusal_of(refused),
         JoinError::Refused(EnrolmentRefusal::Used)
     );
-    assert_eq!(
-        relayed_invite_count(&lab, 1),
-        1,
+    assert!(
+        knows(&lab, 1, &invite),
         "the relay must remain for retries by the accepted joiner"
     );
     lab.run(ENROLMENT_LIFE + SECOND);
-    assert_eq!(
-        (relayed_invite_count(&lab, 1), numbers(&lab, 1).len()),
-        (0, 0)
-    );
+    assert!(numbers(&lab, 1).is_empty());
 }
 
 #[test]
@@ -224,54 +204,6 @@ fn a_lost_answer_is_retried_through_the_relay() {
 }
 
 #[test]
-fn an_invite_expires_at_the_member_too() {
-    let mut lab = settled(&["b"]);
-    lab.invite(
-        0,
-        &InviteRequest {
-            life: 60 * SECOND,
-            ..any_member()
-        },
-    );
-    lab.run(SECOND);
-    lab.machines[0].is_up = false;
-    lab.run(58 * SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 1);
-    lab.run(3 * SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 0);
-}
-
-#[test]
-fn only_admins_can_request_enrolment_relaying() {
-    let mut lab = settled(&["b", "c"]);
-    let to = lab.id(2);
-    let message = Message::RelayEnrolment {
-        invite: InviteId([9; 16]),
-        mac_key: [9; 32].into(),
-        open_s: 60,
-    };
-    lab.command(1, |node, now| node.send(&to, &message, now));
-    lab.run(SECOND);
-    assert_eq!(
-        (
-            relayed_invite_count(&lab, 2),
-            lab.drops(2, DropReason::Control)
-        ),
-        (0, 1)
-    );
-    lab.arrive(&first(&lab, 2, 1, InviteId([9; 16]), [9; 32]));
-    assert_eq!(lab.drops(2, DropReason::BadMac1), 1);
-    let to = lab.id(2);
-    lab.command(0, |node, now| node.send(&to, &message, now));
-    lab.run(SECOND);
-    assert_eq!(
-        relayed_invite_count(&lab, 2),
-        1,
-        "an admin's request must be accepted"
-    );
-}
-
-#[test]
 fn relaying_for_an_admin_ends_with_its_revocation() {
     let mut lab = settled(&["b"]);
     let admin = InviteRequest {
@@ -286,7 +218,7 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
     assert!(lab.connected(d, 1));
     let invite = lab.invite(d, &any_member());
     lab.run(SECOND);
-    assert_eq!(relayed_invite_count(&lab, 1), 1);
+    assert!(knows(&lab, 1, &invite));
     let flight = first(&lab, 1, 1, invite.id, invite.mac_key());
     lab.arrive(&flight);
     assert_eq!(
@@ -295,34 +227,20 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
     );
     lab.command(0, |node, now| node.revoke("d", now)).unwrap();
     lab.run(ENROLMENT_LIFE + 5 * SECOND);
-    assert_eq!(
-        (relayed_invite_count(&lab, 1), numbers(&lab, 1).len()),
-        (0, 0)
-    );
+    assert!(numbers(&lab, 1).is_empty());
     lab.arrive(&flight);
     assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
 
 #[test]
-fn relayed_invites_joiners_and_messages_are_bounded() {
+fn relayed_joiners_and_messages_are_bounded() {
     let mut lab = settled(&["b"]);
-    let to = lab.id(1);
-    let invites: Vec<_> = (0..ENROLMENT_RELAYED_PER_ADMIN_MAX as u8 + 10)
-        .map(|n| (InviteId([n; 16]), [n; 32]))
-        .collect();
-    for (invite, key) in &invites {
-        let message = Message::RelayEnrolment {
-            invite: *invite,
-            mac_key: (*key).into(),
-            open_s: u64::MAX,
-        };
-        lab.command(0, |node, now| node.send(&to, &message, now));
-    }
-    lab.run(SECOND);
-    assert_eq!(
-        relayed_invite_count(&lab, 1),
-        ENROLMENT_RELAYED_PER_ADMIN_MAX
-    );
+    let mut invite = || {
+        let invite = lab.invite(0, &any_member());
+        (invite.id, invite.mac_key())
+    };
+    let invites: Vec<_> = (0..=50).map(|_| invite()).collect();
+    lab.run(5 * SECOND);
     for n in 0..JOINERS_PER_INVITE_MAX as u8 + 10 {
         let (id, mac_key) = invites[0];
         lab.arrive(&first(&lab, 1, n, id, mac_key));
@@ -351,14 +269,8 @@ fn relayed_invites_joiners_and_messages_are_bounded() {
 fn a_relay_neither_amplifies_nor_misdirects_answers() {
     let mut lab = settled(&["b"]);
     let to = lab.id(1);
-    let invite = InviteId([9; 16]);
-    let key = [9; 32];
-    let message = Message::RelayEnrolment {
-        invite,
-        mac_key: key.into(),
-        open_s: 60,
-    };
-    lab.command(0, |node, now| node.send(&to, &message, now));
+    let invite = lab.invite(0, &any_member());
+    let (invite, key) = (invite.id, invite.mac_key());
     lab.run(SECOND);
     let forged = first(&lab, 1, 1, invite, [8; 32]);
     lab.arrive(&forged);
@@ -372,8 +284,8 @@ fn a_relay_neither_amplifies_nor_misdirects_answers() {
     let [joiner] = numbers(&lab, 1)[..] else {
         panic!("expected one joiner")
     };
-    let mut answer = |joiner: u64, conversation: u32, stage: u8, length: usize, key: &[u8; 32]| {
-        let bytes = write_enrolment(stage, &invite, conversation, &vec![1; length], key).into();
+    let mut answer = |joiner: u64, n: u8, stage: u8, length: usize, key: &[u8; 32]| {
+        let bytes = write_enrolment(stage, &invite, conversation(n), &vec![1; length], key).into();
         lab.command(0, |node, now| {
             node.send(&to, &Message::Enrolment { joiner, bytes }, now)
         });

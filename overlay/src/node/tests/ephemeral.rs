@@ -2,7 +2,6 @@
 
 mod administration;
 mod returning;
-mod versions;
 
 use super::lab::{Lab, any_member};
 use super::policy::reaches;
@@ -314,7 +313,7 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
             .filter(|it| it.key.kind == kind)
             .count()
     };
-    assert!(remembered(Kind::Member).max(remembered(Kind::Reissue)) <= ENDED_EPHEMERALS_MAX);
+    assert!(remembered(Kind::Member) <= ENDED_EPHEMERALS_MAX);
     // Each permanent member has an empty page, once it has been the first to report an absence.
     let sighting_pages = registry.of_kind(Kind::Sightings).count();
     assert!(sighting_pages <= 2 && node.presence().reported_sightings().is_empty());

@@ -105,38 +105,34 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
 
 #[test]
 fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
-    let mut lab = with_guests(Lab::with_one_old(&["b", "c"], HOST));
+    let mut lab = with_guests(Lab::with(&["b", "c"]));
     lab.command(0, |node, now| node.promote("b", now)).unwrap();
     lab.run(5 * SECOND);
 
-    // The host cannot read the entry that gives it IPv4 addresses for guests.
     let phone = addresses(&lab, "phone");
     let tablet = addresses(&lab, "tablet");
     let before = accepted(&mut lab, &phone);
     assert!(before > 0);
 
+    // Its workers go on with their tables.
+    lab.machines[HOST].is_up = false;
     remove(&mut lab, 1, "phone.c").unwrap();
-    assert_eq!(lab.machines[1].node.old_machines(), [name("c")]);
     assert_eq!(
         (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
         (0, before)
     );
     assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
 
-    lab.restart(0);
-    lab.run(40 * SECOND);
-    assert_eq!(
-        (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
-        (0, before)
-    );
-
     lab.command(0, |node, now| node.revoke("b", now)).unwrap();
     lab.run(20 * SECOND);
     assert_eq!(
-        accepted(&mut lab, &phone),
-        0,
+        (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
+        (0, before),
         "the removal must outlast its admin"
     );
+
+    lab.restart(0);
+    assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
 }
 
 #[test]

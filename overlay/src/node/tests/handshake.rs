@@ -78,8 +78,11 @@ fn simultaneous_initiations_agree_on_one_session() {
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     lab.sent.clear();
-    // Later revisions replace the session at once. The tests in `secrecy` cover them.
-    (1..=2).for_each(|at| lab.machines[at].revisions = super::revision::range(1, 2));
+    // The ML-KEM exchange would replace the session at once. The tests in `secrecy` cover that.
+    lab.lose = Box::new(|flight| {
+        let is_control = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
+        is_control && flight.bytes.len() > 1000
+    });
     lab.restart(1);
     lab.restart(2);
     lab.run(SECOND);

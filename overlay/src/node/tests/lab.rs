@@ -7,14 +7,13 @@
 mod dht;
 mod entries;
 mod flight;
+mod legacy;
 mod machine;
-mod old;
 
 pub(crate) use dht::{Store, enter_dht, entered, tell};
 pub(crate) use entries::{admission, ledger_of};
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};
-pub(crate) use old::old_revisions;
 
 use crate::fastpath::{Outbound, SegmentBatches};
 use crate::joiner::{JoinError, Joiner};
@@ -52,8 +51,6 @@ pub(crate) struct Lab {
     pub(crate) datagram_max: usize,
     /// The setting for machines that are added from now on.
     pub(crate) full_replication_max: usize,
-    /// The revisions of machines that are added from now on.
-    revisions: Revisions,
     began: Instant,
     /// Send buffers, shared by all machines.
     batches: SegmentBatches,
@@ -110,7 +107,6 @@ impl Lab {
             is_lan: false,
             datagram_max: 1472,
             full_replication_max: registry::limits::FULL_REPLICATION_MAX,
-            revisions: Revisions::OURS,
             began: now,
             batches: SegmentBatches::new(),
             flights: BTreeMap::new(),
@@ -160,11 +156,9 @@ impl Lab {
         let params = params_of(&identity, &network, &BTreeMap::new(), self.unix_s());
         let rekey_after = params.rekey_after;
         let suites = params.suites.clone();
-        let revisions = self.revisions;
         let mut node = Node::new(
             Params {
                 full_replication_max,
-                revisions,
                 ..params
             },
             self.now,
@@ -199,7 +193,7 @@ impl Lab {
             full_replication_max,
             rekey_after,
             suites,
-            revisions,
+            revisions: Revisions::OURS,
             identity,
             network,
             deadline: self.now,

@@ -349,7 +349,7 @@ fn log_with(lab: &Lab, entries: Vec<Entry>) -> Log {
         ledger.insert(&entry).unwrap();
     }
     let network = lab.machines[0].network().clone();
-    Log::of(&Members::new(network, &ledger.stored()))
+    Log::of(&Members::new(network, &ledger.stored(), <_>::default()))
 }
 
 #[test]
@@ -404,7 +404,7 @@ fn an_entry_of_a_member_is_shown_and_changes_no_other_wherever_it_is_placed() {
         let mut after = log_with(&lab, forged);
 
         assert_eq!(after.events.len(), before.len() + 1);
-        after.events.retain(|event| event.entry != id);
+        after.events.retain(|event| event.entry != Some(id));
         assert_eq!(sentences(&after), before);
     }
 }

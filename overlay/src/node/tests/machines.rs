@@ -2,7 +2,6 @@
 
 use super::guest::request;
 use super::lab::Lab;
-use super::revision::range;
 use crate::limits::FULL_MESH_MAX;
 use crate::state::{self, LastSeen, StateFile};
 use crate::{CommandError, MachineDetails, MachineView, PeerState};
@@ -252,19 +251,6 @@ fn a_guest_is_online_while_it_and_its_host_are() {
     stop(&mut lab, 1);
     lab.run(10 * MINUTE);
     assert_seen_about(&lab, 0, "phone", gone_s);
-}
-
-#[test]
-fn an_older_host_does_not_tell_whether_its_guest_is_online() {
-    let mut lab = Lab::with_one_old(&["b"], 1);
-    lab.machines[1].revisions = range(1, 4);
-    lab.restart(1);
-    lab.command(1, |node, now| {
-        node.naming_mut().add_guest(request("phone", 5, None), now)
-    })
-    .unwrap();
-    set_guest_session(&mut lab, Some(SECOND));
-    assert_eq!(machine(&lab, 0, "phone").presence.is_online, None);
 }
 
 #[test]

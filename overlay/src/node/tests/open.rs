@@ -114,7 +114,7 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
     assert!(!is_accepted(
         &mut lab,
         &Content::Member {
-            chain: chain.clone(),
+            chain,
             candidates: vec![]
         },
         0
@@ -152,14 +152,6 @@ fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
                 name: "hub/x".parse().unwrap(),
                 value: vec![1],
                 is_leased: false,
-            },
-            0,
-        ),
-        (
-            Content::Revocation {
-                node,
-                by: Box::new(chain),
-                by_root: false,
             },
             0,
         ),

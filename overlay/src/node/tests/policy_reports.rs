@@ -79,33 +79,3 @@ fn a_rego_document_names_the_machines_that_may_not_evaluate_it() {
     forget(&mut lab, 1);
     assert_eq!(named(&mut lab), only_b(PolicyObstacle::RegoUnknown));
 }
-
-#[test]
-fn an_old_machine_keeps_its_rules_and_is_the_only_one_named() {
-    let mut lab = Lab::with_one_old(&["b", "old"], 2);
-    let rules = "default = 'deny'\n[[allow]]\nfrom = 'user:*'\nto = 'node:b'";
-    let machines = vec!["old".to_owned()];
-    let expected = [Warning::DecisionIgnored { machines }];
-    assert_eq!(warnings(&lab, files::RULES, rules), expected);
-
-    for at in [0, 1] {
-        lab.command(at, |node, now| node.access_mut().handle_rego_support(now));
-    }
-    lab.run(5 * SECOND);
-    assert_eq!(warnings(&lab, "teams.rego", "package hopmesh"), expected);
-
-    publish(&mut lab, 0, rules).unwrap();
-    let allows_all = |at: usize| {
-        lab.machines[at]
-            .node
-            .access()
-            .policy()
-            .document
-            .allows_all()
-    };
-    assert_eq!([0, 1, 2].map(allows_all), [false, false, true]);
-
-    forget(&mut lab, 1);
-    forget(&mut lab, 2);
-    assert_eq!(warnings(&lab, files::RULES, rules), expected);
-}

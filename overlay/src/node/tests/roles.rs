@@ -8,11 +8,12 @@ use super::policy::{document, heal, isolate, only, publish, reaches};
 use super::service::{publish as publish_service, web};
 use crate::limits::EPOCH_PAUSE;
 use crate::{CommandError, RoleChange};
+use ledger::RemovedGuest;
 use ledger::{Decision, Ledger};
 use problem::Warning;
 use std::time::Duration;
 use wire::policy::CompressedFiles;
-use wire::record::{MachineReport, RemovedGuest};
+use wire::record::MachineReport;
 use wire::{Commitment, Kind, Name, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);

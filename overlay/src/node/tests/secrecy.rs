@@ -3,7 +3,6 @@
 
 use super::handshake::is_initiation;
 use super::lab::{Flight, Lab};
-use super::revision::range;
 use crate::DropReason;
 use crate::limits::{KEM_ATTEMPTS_MAX, KEM_OVERDUE, REKEY_AFTER};
 use crate::runs::Evidence;
@@ -309,20 +308,6 @@ fn even_the_first_packet_waits_for_the_secret() {
 }
 
 #[test]
-fn an_older_revision_gets_no_packets() {
-    let mut lab = Lab::with_one_old(&["b"], 1);
-    lab.machines[1].revisions = range(1, 2);
-    lab.restart(1);
-    lab.run(SECOND);
-    lab.send(0, 1, b"x");
-    lab.run(SECOND);
-    assert!(lab.received(1).is_empty());
-    let machines = vec!["b".to_owned()];
-    let problem = Problem::PostQuantumUnsupported { machines };
-    assert!(lab.view(0).problems.contains(&problem));
-}
-
-#[test]
 fn simultaneous_key_exchanges_agree_on_one_secret() {
     let mut lab = Lab::with(&["b", "c"]);
     for round in 0..5 {
@@ -344,30 +329,6 @@ fn simultaneous_key_exchanges_agree_on_one_secret() {
         lab.run(SECOND);
         assert!(is_secret(&lab, 1, 2), "round {round}, crossing");
     }
-}
-
-#[test]
-fn no_key_exchange_is_sent_to_an_older_revision() {
-    let mut lab = Lab::with_one_old(&["b"], 1);
-    lab.machines[1].revisions = range(1, 2);
-    lab.restart(1);
-    lab.run(SECOND);
-    lost_in(&mut lab, REKEY_AFTER + 20 * SECOND);
-    assert_eq!(lab.peer(0, 1).unwrap().is_post_quantum, Some(false));
-    assert_eq!(
-        (
-            lab.drops(0, DropReason::Control),
-            lab.drops(1, DropReason::Control)
-        ),
-        (0, 0)
-    );
-    lab.machines[1].revisions = range(1, 3);
-    lab.restart(1);
-    lab.run(SECOND);
-    assert!(
-        is_secret(&lab, 0, 1),
-        "the session must be post-quantum after the upgrade"
-    );
 }
 
 #[test]

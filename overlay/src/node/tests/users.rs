@@ -309,7 +309,8 @@ fn a_provisional_member_belongs_to_the_user_of_its_invite() {
 
 #[test]
 fn the_upgrade_waits_for_an_old_machine_that_is_suspended() {
-    let mut lab = Lab::with_one_old(&["b", "old"], 2);
+    let mut lab = Lab::converted(&["b", "old"]);
+    lab.start_all(&[0, 1]);
     let ana = name("ana");
     lab.allow_everything();
     lab.administer(|users, now| users.add(&ana, vec![], None, now))
@@ -327,7 +328,7 @@ fn the_upgrade_waits_for_an_old_machine_that_is_suspended() {
         .unwrap();
     lab.restart(2);
     lab.run(60 * SECOND);
-    assert_eq!(lab.machines[ADMIN].node.old_machines(), [name("old")]);
+    assert!(lab.ledger(ADMIN).verdict().is_upgraded);
     assert!(lab.reaches(2, ADMIN));
 }
 

@@ -191,7 +191,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
     let ResponsePayload::Accepted { revisions, .. } = answer else {
         panic!("{answer:?}")
     };
-    assert_eq!(revisions, Revisions::OURS.at_least(wire::Revision::NINTH));
+    assert_eq!(revisions, Revisions::OURS);
     assert_eq!(lab.peer(0, 1).unwrap().revisions, Some(range(1, 10)));
     let mut lab = Lab::with(&["b"]);
     let answer = ask_as_later(&mut lab, range(10, 11));
@@ -203,7 +203,7 @@ fn fields_that_a_later_version_adds_change_nothing() {
     else {
         panic!("{answer:?}")
     };
-    assert_eq!(revisions, Revisions::OURS.at_least(wire::Revision::NINTH));
+    assert_eq!(revisions, Revisions::OURS);
 }
 
 #[test]

@@ -2,11 +2,11 @@
 
 use std::time::Instant;
 
+use ledger::RemovedGuest;
 use ledger::{Decision, Device, Sso, UserChange};
 use policy::files::RULES;
 use problem::Warning;
 use registry::ZoneGuest;
-use wire::record::RemovedGuest;
 use wire::{Name, NodeId};
 
 use super::{UserCommands, UserQueries, UserView};
@@ -194,7 +194,7 @@ impl UserCommands<'_> {
 
         // This entry alone blocks everything. The others free the names and addresses, and replace
         // the network key.
-        let mut warnings = self.node.upgrade_warnings();
+        let mut warnings = vec![];
         self.write_change(name, UserChange::Remove, now)?;
         for removal in removals {
             self.write(removal, now)?;
@@ -302,7 +302,7 @@ impl UserCommands<'_> {
         Ok(UserOutcome {
             user: self.node.users().view(name, now)?,
             is_changed,
-            warnings: self.node.upgrade_warnings(),
+            warnings: vec![],
         })
     }
 

@@ -7,7 +7,6 @@ use wire::record::{
 };
 use wire::{Kind, NodeId};
 
-const NEWEST: wire::Revision = wire::Revision::CURRENT;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[expect(
@@ -74,12 +73,16 @@ fn leases_expire_and_do_not_return() {
         }]
     };
     assert_eq!(
-        registry.compare(0, u64::MAX, &entry(5), NEWEST).wanted,
+        registry
+            .compare(0, u64::MAX, &entry(5), crate::Audience::ALL)
+            .wanted,
         [],
         "an expired lease must not be requested from a peer"
     );
     assert_eq!(
-        registry.compare(0, u64::MAX, &entry(6), NEWEST).wanted,
+        registry
+            .compare(0, u64::MAX, &entry(6), crate::Audience::ALL)
+            .wanted,
         [hash]
     );
     assert_eq!(registry.next_sequence(&record.key()), 6);
@@ -188,13 +191,14 @@ fn different_expiry_times_cause_no_record_transfer() {
         (1, 0)
     );
     assert_ne!(early.digest(), late.digest());
-    let wire::control::Message::Have { from, to, entries } =
-        late.summary(wire::Shard::WHOLE, NEWEST).remove(0)
+    let wire::control::Message::Have { from, to, entries } = late
+        .summary(wire::Shard::WHOLE, crate::Audience::ALL)
+        .remove(0)
     else {
         panic!("a small registry must send one full summary")
     };
     assert_eq!(
-        early.compare(from, to, &entries, NEWEST),
+        early.compare(from, to, &entries, crate::Audience::ALL),
         crate::Difference::default()
     );
     let _ = late.end_leases(now + 60 * SECOND);

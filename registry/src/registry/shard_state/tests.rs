@@ -8,8 +8,6 @@ use wire::record::{Content, Lease, TTL_S_MAX, key_of_claim};
 use wire::service::{Protocol, Sharing};
 use wire::{Name, Record};
 
-const NEWEST: wire::Revision = wire::Revision::CURRENT;
-
 fn key(owner: u8) -> SigningKey {
     SigningKey::from_bytes(&[owner; 32])
 }
@@ -88,7 +86,7 @@ fn take(registry: &mut Registry, record: &Record) -> (Merge, Vec<Key>) {
 /// to send. Returns the number of messages.
 fn compare(a: &mut Registry, b: &mut Registry) -> usize {
     let mut count = 0;
-    let mut to_b = a.summary(a.shard().common(b.shard()), NEWEST);
+    let mut to_b = a.summary(a.shard().common(b.shard()), crate::Audience::ALL);
     while !to_b.is_empty() {
         let to_a: Vec<Message> = to_b
             .drain(..)
@@ -110,10 +108,10 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
         age_s: None,
     };
     if let Message::Digests { bits, ranges } = &message {
-        return registry.compare_digests(*bits, ranges, NEWEST);
+        return registry.compare_digests(*bits, ranges, crate::Audience::ALL);
     }
     if let Message::Have { from, to, entries } = &message {
-        let difference = registry.compare(*from, *to, entries, NEWEST);
+        let difference = registry.compare(*from, *to, entries, crate::Audience::ALL);
         let want = (!difference.wanted.is_empty()).then_some(Message::Want {
             keys: difference.wanted,
         });
@@ -137,7 +135,7 @@ fn consume(registry: &mut Registry, message: Message) -> Vec<Message> {
 fn agree(a: &mut Registry, b: &mut Registry) {
     for _ in 0..50 {
         let common = a.shard().common(b.shard());
-        if a.digest_in(common, NEWEST) == b.digest_in(common, NEWEST) {
+        if a.digest_in(common, crate::Audience::ALL) == b.digest_in(common, crate::Audience::ALL) {
             return;
         }
         compare(a, b);
@@ -339,7 +337,7 @@ fn a_node_neither_sends_nor_requests_records_outside_its_shard() {
     let whole = of_node(2, 1000, &records);
     let _ = narrow.split_to(2);
     // A node that does not know the other's shard yet sends a summary of everything.
-    for message in whole.summary(Shard::WHOLE, NEWEST) {
+    for message in whole.summary(Shard::WHOLE, crate::Audience::ALL) {
         for answer in consume(&mut narrow, message) {
             if let Message::Have { from, to, .. } = &answer {
                 assert!(narrow.is_in_shard(*from) && narrow.is_in_shard(*to));
@@ -360,7 +358,9 @@ fn a_node_neither_sends_nor_requests_records_outside_its_shard() {
         sequence: 1,
     };
     let entries: Vec<_> = records[100..150].iter().map(entry).collect();
-    let wanted = narrow.compare(0, u64::MAX, &entries, NEWEST).wanted;
+    let wanted = narrow
+        .compare(0, u64::MAX, &entries, crate::Audience::ALL)
+        .wanted;
     assert!(!wanted.is_empty() && wanted.iter().all(|hash| narrow.is_in_shard(*hash)));
 }
 

@@ -16,10 +16,7 @@ use wire::handshake::{InitiationPayload, ResponsePayload, Suite};
 use wire::icmp::{Unreachable, unreachable};
 use wire::invite::InviteRole;
 use wire::mac::MacKeys;
-use wire::record::{
-    Action, AdvertisedRoute, Change, Content, Epoch, Lease, Link, LinkState, LogEntry, LogSeal,
-    TTL_S_MAX,
-};
+use wire::record::{AdvertisedRoute, Content, Lease, Link, LinkState, TTL_S_MAX};
 use wire::service::{Protocol, Sharing};
 use wire::view::{Sampled, ViewMessage};
 use wire::{
@@ -278,14 +275,8 @@ fn credentials() -> Vec<Seed> {
 }
 
 fn signed_records() -> Vec<(&'static str, u8, Record)> {
-    let root = world::root();
     let admin = world::admin();
     let member = world::member();
-    let revocation = |node, chain: Chain, by_root| Content::Revocation {
-        node,
-        by: Box::new(chain),
-        by_root,
-    };
     let of_member = Content::Member {
         chain: world::member_chain(),
         candidates: candidates(),
@@ -294,31 +285,9 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
         chain: world::admin_chain(),
         candidates: vec![],
     };
-    let by_admin = revocation(world::node(&member), world::admin_chain(), false);
-    let by_root = revocation(world::node(&admin), world::admin_chain(), true);
-    let leaving = revocation(world::node(&member), world::member_chain(), false);
-    let reissue = Content::Reissue {
-        chain: rich_chain(),
-    };
     let link_state = Content::LinkState {
         node: world::node(&member),
         state: link_state(),
-    };
-    let by_the_admin = Box::new(world::admin_chain());
-    let policy_by = Box::new(world::admin_chain());
-    let epoch = Epoch {
-        number: 1,
-        commitment: Commitment([1; 32]),
-        nodes: vec![],
-        revocations: 2,
-    };
-    let epoch = Content::Epoch {
-        epoch,
-        by: by_the_admin,
-    };
-    let policy = Content::Policy {
-        chunk: world::policy_chunk(),
-        by: policy_by,
     };
     let offer = |prefix: &str, behind: Option<&str>| AdvertisedRoute {
         prefix: prefix.parse().expect("the literal is valid"),
@@ -333,44 +302,19 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
         node: world::node(&member),
         offers,
     };
-    let details = [("tags".to_owned(), "prod".to_owned())].into();
-    let action = Action {
-        name: "tagged".to_owned(),
-        subject: "web".to_owned(),
-        node: None,
-        details,
-    };
-    let entry = LogEntry {
-        number: 1,
-        parents: vec![],
-        signed_s: 1,
-        change: Change::Other(action),
-    };
-    let seal = LogSeal {
-        admin: world::node(&admin),
-        heads: Some(vec![entry.id()]),
-    };
     // The body of `content` uses the numbers to choose kind, owner and name.
     [
-        ("member", 4, of_member, &member, None),
-        ("member-admin", 0, of_admin, &admin, None),
-        ("revocation", 1 + 16, by_admin, &admin, None),
-        ("revocation-by-root", 1 + 8, by_root, &admin, Some(&root)),
-        ("revocation-of-itself", 1 + 4 + 16, leaving, &member, None),
-        ("reissue", 2 + 16, reissue, &admin, None),
-        ("link-state", 3 + 4, link_state, &member, None),
-        ("epoch", 34 + 8, epoch, &admin, None),
-        ("policy", 35 + 24, policy, &admin, None),
-        ("routes", 98 + 4, routes, &member, None),
-        ("log-seal", 97 + 8, Content::LogSeal { seal }, &root, None),
-        ("log-entry", 99, Content::LogEntry { entry }, &admin, None),
+        ("member", 4, of_member, &member),
+        ("member-admin", 0, of_admin, &admin),
+        ("link-state", 3 + 4, link_state, &member),
+        ("routes", 98 + 4, routes, &member),
     ]
-    .map(|(name, choice, content, key, root)| {
+    .map(|(name, choice, content, key)| {
         (
             name,
             choice,
             content
-                .sign(1, world::NOT_BEFORE_S, key, root)
+                .sign(1, world::NOT_BEFORE_S, key, None)
                 .expect("the content fits in a record"),
         )
     })
@@ -380,7 +324,7 @@ fn signed_records() -> Vec<(&'static str, u8, Record)> {
     .collect()
 }
 
-fn machine_records() -> [(&'static str, u8, Record); 4] {
+fn machine_records() -> [(&'static str, u8, Record); 2] {
     use wire::record::{MachineReport, Sighting};
     let [root, admin] = [world::root(), world::admin()];
     let node = world::node(&admin);
@@ -400,10 +344,6 @@ fn machine_records() -> [(&'static str, u8, Record); 4] {
             key: GuestKey([5; 32]),
         },
     ];
-    let removal = Content::GuestRemoval {
-        guest: world::removed_guest(),
-        by: Box::new(world::admin_chain()),
-    };
     [
         ("machine-report", 128, report, &admin),
         (
@@ -415,16 +355,6 @@ fn machine_records() -> [(&'static str, u8, Record); 4] {
                 sightings,
             },
             &admin,
-        ),
-        ("guest-removal", 130 + 24, removal, &admin),
-        (
-            "demotion",
-            131 + 16,
-            Content::Demotion {
-                serial: 7,
-                chain: rich_chain(),
-            },
-            &root,
         ),
     ]
     .map(|(name, choice, content, key)| {
@@ -838,12 +768,11 @@ fn messages_about_paths() -> Vec<Seed> {
             },
         ),
         (
-            "vouch",
-            Message::RelayEnrolment {
-                invite,
-                mac_key: [3; 32].into(),
-                open_s: 3600,
-            },
+            "legacy-proof",
+            Message::Legacy(wire::legacy::LegacyMessage::Proof {
+                index: 1,
+                proof: vec![3; 9].into(),
+            }),
         ),
         (
             "enrolment",
@@ -909,7 +838,7 @@ fn certificate_request() -> wire::certificate::CertificateMessage {
 }
 
 fn handshakes(observed: Option<Candidate>) -> Vec<Seed> {
-    let revisions = Revisions::new(wire::Revision::FIRST, wire::Revision::FOURTH)
+    let revisions = Revisions::new(wire::Revision::LOWEST, wire::Revision::CURRENT)
         .expect("the revisions are in order");
     let initiation = InitiationPayload {
         timestamp: (1 << 42) + 5,

@@ -27,6 +27,7 @@ mod message;
 mod packet;
 mod plain;
 mod pod;
+mod proof;
 mod record;
 mod split;
 mod standard;
@@ -74,6 +75,7 @@ pub const TARGETS: &[(&str, Body)] = &[
     ("packet", packet::packet),
     ("pod", pod::pod),
     ("policy", access::document),
+    ("proof", proof::proof),
     ("record", record::record),
     ("share", share::fuzz::input),
     ("socks", http::socks),

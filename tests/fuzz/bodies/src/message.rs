@@ -10,8 +10,6 @@ use wire::enrolment;
 use wire::handshake::{InitiationPayload, ResponsePayload};
 use wire::record::Content;
 
-const NEWEST: wire::Revision = wire::Revision::CURRENT;
-
 pub(crate) fn control(bytes: &[u8]) -> bool {
     let Ok(message) = cbor::decode::<Message>(bytes) else {
         return false;
@@ -20,7 +18,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
     let registry = registry();
     match message {
         Message::Have { from, to, entries } => {
-            let difference = registry.compare(from, to, &entries, NEWEST);
+            let difference = registry.compare(from, to, &entries, registry::Audience::ALL);
             assert!(difference.newer.len() <= NEWER_RECORDS_MAX.min(registry.len()));
             assert!(difference.wanted.len() <= WANT_KEYS_MAX.min(entries.len()));
             assert!(
@@ -37,7 +35,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
             );
         }
         Message::Digests { bits, ranges } => {
-            let answers = registry.compare_digests(bits, &ranges, NEWEST);
+            let answers = registry.compare_digests(bits, &ranges, registry::Audience::ALL);
             assert!(answers.len() <= DIGESTS_ANSWERS_MAX.min(ranges.len()));
         }
         Message::Want { keys } => assert!(registry.by_hashes(&keys).len() <= registry.len()),
@@ -59,7 +57,7 @@ pub(crate) fn control(bytes: &[u8]) -> bool {
         | Message::CircuitClosed { .. }
         | Message::PunchRequest { .. }
         | Message::DialBack { .. }
-        | Message::RelayEnrolment { .. }
+        | Message::Legacy(_)
         | Message::Ping { .. }
         | Message::View(_)
         | Message::Gossip(_)

@@ -87,27 +87,3 @@ pub fn member_chain() -> Chain {
         .extend(claims, binding(&member()), &admin())
         .expect("the admin may sign a member")
 }
-
-/// A chunk of the access policy.
-#[must_use]
-pub fn policy_chunk() -> wire::policy::PolicyChunk {
-    wire::policy::PolicyChunk {
-        number: 1,
-        is_first: true,
-        bytes: vec![7; 9].into(),
-        next: None,
-    }
-}
-
-/// A guest that the admin has removed.
-#[must_use]
-pub fn removed_guest() -> wire::record::RemovedGuest {
-    let name = "phone".parse().expect("the literal is valid");
-    let host = admin_chain().claims().ipv6();
-    wire::record::RemovedGuest {
-        name,
-        host,
-        key: wire::GuestKey([5; 32]),
-        ipv4: Some([10, 7, 0, 9].into()),
-    }
-}

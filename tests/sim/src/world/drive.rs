@@ -243,6 +243,7 @@ impl World {
                 self.trace
                     .note(self.at, machine, &text, &zone.serial.to_be_bytes());
             }
+            Output::Proofs(_) => panic!("no simulated network is older than its ledger"),
             Output::Found { name, zone } => {
                 self.trace.note(
                     self.at,

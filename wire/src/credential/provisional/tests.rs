@@ -1,8 +1,7 @@
 use super::*;
 use crate::credential::LeasedInvite;
 use crate::invite::InviteRole;
-use crate::record::{Content, InviteFact, InviteStatus, MadeInvite, RecordError};
-use crate::{Commitment, EntryId, Invite, InviteId, InviteKey, Revision};
+use crate::{Commitment, EntryId, Invite, InviteId, InviteKey};
 
 const EXPIRES_S: u64 = 1_800_000_000;
 
@@ -139,7 +138,7 @@ fn a_provisional_chain_has_exactly_the_terms_and_ranks_last() {
             ..Roles::default()
         }
     );
-    assert_eq!(chain.revision(), Revision::SIXTH);
+    assert!(!chain.needs_ledger());
     let confirmed = setup
         .maker
         .extend(claims.clone(), chain.binding(), &setup.admin)
@@ -192,64 +191,14 @@ fn every_changed_byte_invalidates_a_provisional_chain() {
 }
 
 #[test]
-fn records_of_invites_round_trip_and_only_the_maker_publishes_the_terms() {
-    let setup = setup();
-    let read = |content: &Content, key| {
-        content
-            .sign(1, 2, key, None)
-            .unwrap()
-            .content(&setup.invite.network)
-    };
-    let made = MadeInvite {
-        maker: setup.maker.clone(),
-        terms: setup.signed_terms(),
-    };
-    let contents = [
-        InviteFact::Made(Box::new(made)),
-        InviteFact::MacKey([1; 32].into()),
-        InviteFact::Status(InviteStatus {
-            count: 2,
-            closed_s: Some(3),
-        }),
-        InviteFact::Used {
-            node: setup.place.node,
-            at_s: 4,
-        },
-        InviteFact::Provisional(Box::new(setup.chain().unwrap())),
-    ]
-    .map(|fact| Content::Invite {
-        by: setup.invite.issuer,
-        invite: setup.invite.id,
-        fact,
-    });
-    for content in &contents {
-        assert_eq!(read(content, &setup.admin).as_ref(), Ok(content));
-    }
-    assert_eq!(
-        read(&contents[0], &setup.joiner),
-        Err(RecordError::Authority)
-    );
-    let by = Box::new(setup.chain().unwrap());
-    let revocation = Content::Revocation {
-        node: setup.place.node,
-        by,
-        by_root: false,
-    };
-    assert_eq!(
-        read(&revocation, &setup.joiner),
-        Err(RecordError::Authority)
-    );
-}
-
-#[test]
 fn terms_without_an_epoch_need_the_ledger() {
     let mut setup = setup();
-    assert_eq!(setup.chain().unwrap().revision(), Revision::SIXTH);
+    assert!(!setup.chain().unwrap().needs_ledger());
 
     (setup.terms.epoch, setup.terms.commitment) = (None, None);
     let chain = setup.chain().unwrap();
     assert!(chain.claims().roles.needs_ledger);
-    assert_eq!(chain.revision(), Revision::NINTH);
+    assert!(chain.needs_ledger());
     assert_eq!(chain.guarantor(), setup.maker.claims().node);
 }
 
@@ -277,5 +226,5 @@ fn a_lease_carries_the_proof_of_its_invite() {
     let lease = Chain::verify(&lease.unwrap().encode(), &claims.network).unwrap();
     assert_eq!(*lease.claims(), claims);
     assert_eq!(lease.invite_proof(), Some(proof));
-    assert_eq!(lease.revision(), Revision::NINTH);
+    assert!(lease.needs_ledger());
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::record::{Body, Lease, LookupName, RECORD_LENGTH_MAX, TTL_S_MAX, TTL_S_MIN};
-use crate::{NetworkId, Revision, ShardKey};
+use crate::{NetworkId, ShardKey};
 use ed25519_dalek::SigningKey;
 use std::collections::BTreeMap;
 
@@ -223,9 +223,9 @@ fn records_are_sharded_by_their_whole_name_and_looked_up_by_it() {
         );
     }
     assert_eq!(key(Kind::Service, "web/2").lookup_name(), "web");
-    for (text, revision) in [("web", Revision::FIRST), ("web/2", Revision::THIRD)] {
+    for text in ["web", "web/2"] {
         let name: LookupName = text.parse().unwrap();
-        assert_eq!((name.as_str(), name.revision()), (text, revision));
+        assert_eq!(name.as_str(), text);
         assert_eq!(cbor::decode(&cbor::encode(&name)), Ok(name));
     }
     assert!(

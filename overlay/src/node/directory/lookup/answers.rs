@@ -25,7 +25,7 @@ impl Directory {
     ) {
         let records = self
             .can_answer_for(name)
-            .then(|| self.records_about(name, holder, &node));
+            .then(|| self.records_about(name, holder));
         // The budget counts messages: one for each record, or one for an answer without records.
         let length = records.as_ref().map_or(1, |records| records.len().max(1));
 
@@ -69,13 +69,11 @@ impl Directory {
         }
     }
 
-    /// The records of a name that fit into an answer and that the peer's protocol revision knows.
+    /// The records of a name that fit into an answer.
     /// Attestations come first, then claims, then instances: in the opposite order of their kinds.
     /// Of each kind, the records of the name's owner come before others. Withdrawn ones come last.
-    fn records_about(&self, name: &LookupName, holder: Option<NodeId>, to: &NodeId) -> Vec<Record> {
-        let revision = self.peers.revision_with(to);
-        let is_known = |record: &&Record| record.revision() <= revision;
-        let mut records: Vec<&Record> = self.registry.of_name(name).filter(is_known).collect();
+    fn records_about(&self, name: &LookupName, holder: Option<NodeId>) -> Vec<Record> {
+        let mut records: Vec<&Record> = self.registry.of_name(name).collect();
         records.sort_by_key(|record| {
             let body = record.body();
             (

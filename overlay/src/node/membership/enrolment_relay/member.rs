@@ -1,92 +1,19 @@
-//! The member's side: accepts invites from admins, and relays their joiners' datagrams.
+//! The member's side: relays the datagrams of joiners, and the answers.
 
-use super::{EnrolmentRelay, JoinerPath, RelayedInvite, RelayedJoiner};
+use super::{EnrolmentRelay, JoinerPath, RelayedJoiner};
 use crate::drops::DropReason;
 use crate::handshake_limiter::address_of;
-use crate::limits::{
-    ENROLMENT_LIFE, ENROLMENT_RELAYED_MAX, ENROLMENT_RELAYED_PER_ADMIN_MAX, INVITE_LIFE_MAX,
-    JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
-};
+use crate::limits::{JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND};
 use crate::node::membership::{Context, Membership, MembershipOutput};
 use nat::Remote;
-use std::time::{Duration, Instant};
+use std::time::Instant;
+use wire::NodeId;
 use wire::control::Message;
 use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, Enrolment};
 use wire::enrolment::LENGTH_MAX;
 use wire::mac::MAC_LENGTH;
-use wire::{InviteId, NodeId};
 
 impl Membership {
-    /// Handles an admin's announcement of an invite. If `open_s` is 0, the invite is closed.
-    pub(crate) fn handle_relay_enrolment(
-        &mut self,
-        admin: NodeId,
-        invite: InviteId,
-        mac_key: [u8; 32],
-        open_s: u64,
-        now: Instant,
-    ) {
-        let relayed = &mut self.relay.relayed;
-        let known = relayed
-            .iter()
-            .position(|v| v.admin == admin && v.invite == invite);
-        if open_s == 0 {
-            if let Some(at) = known {
-                relayed.remove(at);
-                self.push(MembershipOutput::InvitesChanged);
-            }
-            return;
-        }
-        let until = now + Duration::from_secs(open_s).min(INVITE_LIFE_MAX);
-        let is_of_other_admin = self.invites.iter().any(|issued| issued.id == invite)
-            || relayed
-                .iter()
-                .any(|v| v.admin != admin && v.invite == invite);
-        let of_admin = relayed.iter().filter(|v| v.admin == admin).count();
-        let is_full =
-            of_admin >= ENROLMENT_RELAYED_PER_ADMIN_MAX || relayed.len() >= ENROLMENT_RELAYED_MAX;
-        if !self.members.is_admin(&admin) || is_of_other_admin || (known.is_none() && is_full) {
-            return self.count_drop(DropReason::Control);
-        }
-        let new = RelayedInvite {
-            invite,
-            mac_key,
-            admin,
-            until,
-        };
-        match known {
-            Some(at) => relayed[at] = new,
-            None => relayed.push(new),
-        }
-        self.push(MembershipOutput::InvitesChanged);
-    }
-
-    pub(crate) fn forget_relayed_invites(&mut self, now: Instant) {
-        let EnrolmentRelay {
-            relayed, joiners, ..
-        } = &mut self.relay;
-        let before = relayed.len();
-        relayed.retain(|v| now < v.until && !self.is_revoked && self.members.is_admin(&v.admin));
-        joiners.retain(|joiner| {
-            let is_announced = || relayed.iter().any(|v| v.invite == joiner.invite);
-            now < joiner.since + ENROLMENT_LIFE
-                && (self.members.invite(&joiner.invite).is_some() || is_announced())
-        });
-        if relayed.len() != before {
-            self.push(MembershipOutput::InvitesChanged);
-        }
-    }
-
-    /// Invites that we relay for other admins, with their MAC keys.
-    pub(crate) fn relayed_invites(&self) -> impl Iterator<Item = (InviteId, [u8; 32])> + '_ {
-        let relayed = self
-            .relay
-            .relayed
-            .iter()
-            .filter(|v| self.members.is_admin(&v.admin));
-        relayed.map(|v| (v.invite, v.mac_key))
-    }
-
     /// Relays or answers a joiner's datagram with the invite of another node. Its MAC has already
     /// been verified.
     pub(crate) fn relay_enrolment(
@@ -96,7 +23,7 @@ impl Membership {
         context: &mut Context<'_>,
         now: Instant,
     ) -> Option<()> {
-        self.forget_relayed_invites(now);
+        self.relay.forget(now);
         let own = context.identity.node();
         let known = self
             .relay
@@ -182,13 +109,7 @@ impl Membership {
         number: u64,
         message: &Enrolment<'_>,
     ) -> Option<()> {
-        let announced = self
-            .relay
-            .relayed
-            .iter()
-            .find(|v| v.invite == message.invite)
-            .map(|v| v.mac_key);
-        let mac_key = self.mac_key(&message.invite).or(announced)?;
+        let mac_key = self.mac_key(&message.invite)?;
         self.responders.handle_answer(&responder);
         let is_for = |j: &&mut RelayedJoiner| {
             (j.number, j.responder, j.invite, j.conversation)
@@ -219,14 +140,6 @@ impl RelayedJoiner {
 }
 
 impl EnrolmentRelay {
-    /// The admin that has announced an invite to us.
-    pub(in crate::node::membership) fn issuer_of(&self, invite: &InviteId) -> Option<NodeId> {
-        self.relayed
-            .iter()
-            .find(|v| v.invite == *invite)
-            .map(|v| v.admin)
-    }
-
     /// The number of a joiner, if it may send now. A new joiner gets `number`.
     fn joiner_of(
         &mut self,
@@ -236,9 +149,7 @@ impl EnrolmentRelay {
         number: u64,
         now: Instant,
     ) -> Option<u64> {
-        let Self {
-            joiners, window, ..
-        } = self;
+        let Self { joiners, window } = self;
         if !window.take(1, RELAYED_ENROLMENTS_PER_SECOND, now) {
             return None;
         }

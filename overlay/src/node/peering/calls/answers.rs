@@ -83,8 +83,8 @@ fn open_call(
         return keys.take(CALL_KEYS_MAX).find_map(open);
     }
 
-    let invites = membership.open_invites(context.system_s).into_iter();
-    let secrets = invites.filter_map(|(id, _)| Some(*membership.issued(&id)?.secret));
+    let invites = membership.open_invites(context.system_s);
+    let secrets = invites.filter_map(|id| Some(*membership.issued(&id)?.secret));
     let link = situation.awaits_link.then(|| open::link_secret(&network));
     let of_joiners = secrets.chain(link).map(|secret| (call::key(&secret), None));
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::address::is_private;
 use wire::control::{CircuitEnd, Message};
-use wire::{Candidate, NodeId, Revision};
+use wire::{Candidate, NodeId};
 
 /// One direction of a circuit through us.
 pub(super) struct RelayedCircuit {
@@ -402,9 +402,7 @@ pub(super) fn send_observed(
     addresses: Vec<Candidate>,
     transport: &mut Transport,
 ) {
-    if transport.revision_with(&next) >= Revision::THIRD {
-        transport.send(&next, &Message::Observed { label, addresses }, None);
-    }
+    transport.send(&next, &Message::Observed { label, addresses }, None);
 }
 
 /// Closes a circuit through us, and tells both neighbours.

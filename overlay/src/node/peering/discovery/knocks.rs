@@ -1,8 +1,8 @@
 //! Knocks: STUN requests that replace the initiations to an absent peer, at a ninth of their size.
 //!
 //! The attempts themselves cannot become rarer. They keep our NAT open for the peer's initiation,
-//! and they find a peer that does not know our present address. A knock does both: every node since
-//! version 0.2 answers it, and an answer causes the initiation at once.
+//! and they find a peer that does not know our present address. A knock does both: every node
+//! answers it, and an answer causes the initiation at once.
 //!
 //! An answer is not authenticated. It must never cause more than the initiation that its knock has
 //! replaced.

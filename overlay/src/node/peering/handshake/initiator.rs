@@ -188,7 +188,7 @@ impl Initiator {
             unix_s: context.system_s,
             suites: self.suites.clone(),
             chain: context.members.credential().encode().into(),
-            revisions: context.members.usable(self.revisions),
+            revisions: self.revisions,
             secret: hybrid.as_ref().map(|(id, _)| *id),
             run: Some(self.run),
         };
@@ -391,14 +391,12 @@ fn secrets_for(peer: &Peer, again: usize, secrets: &Secrets) -> Vec<NetworkSecre
     // Later attempts are up to half a minute apart, so none of them may depend on a lucky guess.
     let earlier = secrets.earlier();
     let is_late = again >= PERMANENT_SECRET_INTERVAL && !earlier.is_empty();
-    let knows_permanent = peer.revisions.map(|it| it.highest() >= Revision::NINTH);
-    let may_know_permanent = knows_permanent.unwrap_or(true);
-    let uses_permanent = (is_late && may_know_permanent) || secrets.permanent_for(again).is_some();
+    let uses_permanent = is_late || secrets.permanent_for(again).is_some();
     let permanent = secrets
         .permanent()
         .filter(|it| uses_permanent || is_shown(it));
 
-    let guesses = if uses_permanent && knows_permanent == Some(true) {
+    let guesses = if uses_permanent {
         vec![]
     } else {
         guessed_places(again, earlier.len())

@@ -128,13 +128,12 @@ impl Responder {
         let keys = MacKeys::of_receiver(secret, &chain.claims().noise_key);
         let latest = roster.highest_timestamp(&node, &context.transport.peers);
         let is_stale = payload.timestamp <= latest;
-        if is_stale && (payload.timestamp == latest || payload.run.is_none()) {
-            // This is a copy from another path, or its sender's revision does not know the refusal
-            // `Stale`.
+        if payload.timestamp == latest {
+            // This is a copy from another path.
             return Err(DropReason::Handshake);
         }
 
-        let revisions = context.members.usable(self.revisions);
+        let revisions = self.revisions;
         let agreed = if is_stale {
             Err(HandshakeRefusal::Stale)
         } else {
@@ -253,9 +252,8 @@ impl Responder {
             return Err(refusal);
         }
 
-        let revision = context
-            .members
-            .usable(self.revisions)
+        let revision = self
+            .revisions
             .common(asked.revisions)
             .ok_or(HandshakeRefusal::Revision);
         let Some(peer) = context.transport.peers.get_mut(&node) else {

@@ -15,7 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 use wire::address::is_local;
 use wire::control::Message;
-use wire::{Candidate, Dependence, NatProfile, NodeId, Ports, Revision};
+use wire::{Candidate, Dependence, NatProfile, NodeId, Ports};
 
 /// Finds out how other nodes can reach us.
 #[derive(Default)]
@@ -340,10 +340,7 @@ impl Prober {
         context.ping(&node, token, Some(Remote::Udp { socket, address }));
 
         // Behind a NAT, the external number of our test port is unknown.
-        if socket == SocketId::TEST
-            && !self.reachability.profile.translates
-            && context.transport.revision_with(&node) >= Revision::THIRD
-        {
+        if socket == SocketId::TEST && !self.reachability.profile.translates {
             context.transport.send(
                 &node,
                 &Message::OtherPort {

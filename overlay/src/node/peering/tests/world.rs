@@ -22,7 +22,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::control::Message;
 use wire::datagram::Datagram;
-use wire::{Candidate, Claims, NodeId, Revision, Roles, cbor};
+use wire::{Candidate, Claims, NodeId, Roles, cbor};
 
 const UNIX_S: u64 = 1_800_000_000;
 const LATENCY: Duration = Duration::from_millis(10);
@@ -107,7 +107,7 @@ impl Machine {
             transport,
             outputs: vec![],
             membership,
-            directory: Directory::new(&identity, Revision::CURRENT, 100, vec![], &mut random, now),
+            directory: Directory::new(&identity, 100, vec![], &mut random, now),
             naming: Naming::new(zone, vec![], vec![], ExitParams::default(), now),
             identity,
             random,

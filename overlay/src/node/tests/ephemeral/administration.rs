@@ -4,7 +4,6 @@ use super::*;
 use crate::CommandError;
 use crate::node::tests::policy;
 use wire::invite::InviteRole;
-use wire::record::{Content, Key};
 
 #[test]
 fn it_cannot_become_an_admin() {
@@ -162,30 +161,6 @@ fn a_revoked_one_disappears_and_stays_out() {
         assert!(!knows(&lab, 0, 2) && !knows(&lab, 1, 2) && !lab.connected(2, 1));
         assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [2, 2, 1]);
     }
-}
-
-#[test]
-fn it_cannot_leave_a_revocation_behind() {
-    let mut lab = lab_with_runner();
-    let node = lab.id(2);
-    let by = Box::new(lab.machines[2].node.members().credential().clone());
-    let content = Content::Revocation {
-        node,
-        by,
-        by_root: false,
-    };
-    let record = content
-        .sign(1, lab.unix_s(), &lab.machines[2].identity.signing, None)
-        .unwrap();
-    lab.command(0, |admin, now| {
-        admin.consume_record(record.bytes(), None, Some(node), now)
-    });
-    let key = Key {
-        kind: Kind::Revocation,
-        owner: node,
-        name: node.to_string(),
-    };
-    assert_eq!(lab.machines[0].node.directory.registry().get(&key), None);
 }
 
 #[test]

@@ -13,11 +13,17 @@ use wire::credential::{Place, SERIAL_BITS};
 use wire::datagram::{Datagram, write_enrolment};
 use wire::enrolment::{Answer, FIRST_LENGTH, Offer, Request, Routing, SignedRequest};
 use wire::invite::{InviteProof, Terms, member_psk};
-use wire::record::{Content, InviteNote, MadeInvite};
+use wire::record::{Content, InviteNote};
 use wire::{cbor, secret};
 
 /// The position of the hostile member. It is the senior one, so it ranks first among responders.
 const EVIL: usize = 1;
+
+/// An invite without its secret.
+struct MadeInvite {
+    maker: Chain,
+    terms: wire::invite::SignedTerms,
+}
 
 fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
     let members = lab.machines[0].node.members();
@@ -266,7 +272,6 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
                 ("secret", Some(_)) => Some(Answer::Provisional {
                     epoch: 1,
                     secret: [6; 32].into(),
-                    record: None,
                     contacts: vec![],
                 }),
                 ("credential", Some(chain)) => Some(accepted(chain.into())),

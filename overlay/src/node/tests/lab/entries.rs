@@ -44,7 +44,7 @@ impl Members {
     /// The members as the founder of a new network sees them.
     pub(crate) fn of_founder(network: Network) -> Self {
         let ledger = ledger_of(&network, []);
-        Self::new(network, &ledger)
+        Self::new(network, &ledger, <_>::default())
     }
 
     /// Applies a decision of the founder's root key.

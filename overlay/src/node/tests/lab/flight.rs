@@ -296,6 +296,7 @@ impl Lab {
                     assert_eq!(records, machine.node.directory().app_records())
                 }
                 Output::Found { name, zone } => machine.found.push((name, zone)),
+                Output::Proofs(proofs) => machine.verify_proofs(&proofs, now),
                 Output::Event(event) => machine.events.push(event),
                 Output::Wait(deadline, reason) => {
                     assert!(

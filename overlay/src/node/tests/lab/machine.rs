@@ -67,7 +67,7 @@ pub(crate) struct Machine {
     /// The revisions that it supports from its next start on.
     pub(crate) revisions: Revisions,
     pub(crate) identity: Identity,
-    pub(super) network: Network,
+    pub(crate) network: Network,
     pub(crate) deadline: Instant,
 }
 
@@ -144,6 +144,8 @@ pub(crate) fn params_of(
         leases: file(StateFile::Leases)
             .map_or_else(Leases::default, |bytes| decode_leases(bytes).unwrap()),
         last_seen: file(StateFile::LastSeen).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
+        legacy: file(StateFile::Legacy)
+            .map_or_else(Default::default, |bytes| wire::cbor::decode(bytes).unwrap()),
         rekey_after: crate::limits::REKEY_AFTER,
         full_replication_max: registry::limits::FULL_REPLICATION_MAX,
         hop: crate::HopParams::default(),

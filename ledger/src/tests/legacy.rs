@@ -1,12 +1,10 @@
-//! The records of version 0.2.
+//! The facts from before the ledger.
 
 use ipnet::Ipv4Net;
-use wire::policy::{PolicyChunk, VersionHeader};
-use wire::record::Content;
 use wire::{Chain, Claims, Roles};
 
 use super::*;
-use crate::{Importer, Inherited};
+use crate::{Inherited, InheritedMachine, InheritedRole, Legacy};
 
 /// A credential of version 0.2. The root key signs those of admins.
 fn credential(signer: &str, node: &str, place: &str, serial: u64) -> Chain {
@@ -43,16 +41,33 @@ fn admin(node: &str) -> Chain {
     credential(ROOT, node, node, 1)
 }
 
-/// An upgraded node in a network of the admins `a` and `b`. `a` has admitted `laptop`.
+fn fact(chain: &Chain) -> Inherited {
+    let claims = chain.claims();
+    Inherited::Machine(InheritedMachine {
+        admission: Admission::of(claims, chain.binding()),
+        role: if claims.roles.admin {
+            InheritedRole::Admin
+        } else {
+            InheritedRole::Member
+        },
+        signer: chain.guarantor(),
+        serial: claims.serial,
+        joined_s: claims.not_before_s,
+        kept_ipv6: None,
+        former_name: None,
+    })
+}
+
+/// A converted node in a network of the admins `a` and `b`. `a` has admitted `laptop`.
 struct Upgraded {
-    importer: Importer,
+    legacy: Legacy,
     view: View,
 }
 
 impl Upgraded {
     fn new() -> Self {
         let mut node = Self {
-            importer: Importer::default(),
+            legacy: Legacy::default(),
             view: View::empty(),
         };
         for chain in [
@@ -60,34 +75,28 @@ impl Upgraded {
             admin("b"),
             credential("a", "laptop", "laptop", 1),
         ] {
-            node.receive(&Content::Reissue { chain });
+            node.receive(fact(&chain));
         }
         node
     }
 
-    fn receive(&mut self, content: &Content) {
-        self.importer.note(content, false);
-        let facts = self.importer.missing(&self.view);
+    fn receive(&mut self, fact: Inherited) {
+        self.legacy.facts.push(fact);
+        self.assume();
+    }
+
+    fn assume(&mut self) {
+        let facts = self.view.missing_facts(&self.legacy);
         self.view.ledger.assume(facts);
-    }
-
-    fn receive_revocation(&mut self, by: &str, node: &str, by_root: bool) {
-        let (node, by) = (id(node), Box::new(admin(by)));
-        self.receive(&Content::Revocation { node, by, by_root });
-    }
-
-    fn receive_demotion(&mut self, node: &str) {
-        let chain = credential("b", node, node, 2);
-        self.receive(&Content::Demotion { serial: 1, chain });
     }
 
     /// Signs the assumed facts with the root key.
     fn inherit(&mut self) {
-        for fact in self.importer.missing(&self.view) {
+        for fact in self.view.assumed().to_vec() {
             self.view.decide(ROOT, Decision::Inherit(Box::new(fact)));
         }
-        assert_eq!(self.importer.missing(&self.view), []);
-        self.view.ledger.assume(vec![]);
+        self.assume();
+        assert_eq!(self.view.assumed(), []);
     }
 }
 
@@ -108,36 +117,13 @@ fn signed_facts_give_the_same_verdict_as_assumed_ones() {
 }
 
 #[test]
-fn a_demotion_voids_the_credentials_that_no_admin_takes_over() {
-    let mut node = Upgraded::new();
-    node.receive_demotion("a");
-    assert!(node.view.accepts("a") && node.view.is_former_admin(&id("a")));
-    assert!(!node.view.accepts("laptop"));
-
-    let chain = credential("b", "laptop", "laptop", 2);
-    node.receive(&Content::Reissue { chain });
-    assert!(node.view.accepts("laptop"));
-}
-
-#[test]
-fn only_a_record_of_the_root_key_revokes_an_admin() {
-    let mut node = Upgraded::new();
-    node.receive_revocation("b", "a", false);
-    assert!(node.view.is_admin(&id("a")) && node.view.accepts("a"));
-
-    node.receive_revocation("b", "a", true);
-    assert!(node.view.is_former_admin(&id("a")));
-    assert_eq!(node.view.machine("a").state, MachineState::Revoked);
-}
-
-#[test]
 fn the_end_of_an_admin_voids_its_late_credentials_but_keeps_its_revocations() {
     let mut node = Upgraded::new();
     node.inherit();
-    node.receive_revocation("a", "laptop", false);
+    node.receive(Inherited::RevokedKeys(id("laptop")));
     node.view.demote("a");
     let chain = credential("a", "stranger", "stranger", 1);
-    node.receive(&Content::Reissue { chain });
+    node.receive(fact(&chain));
 
     assert!(!node.view.accepts("laptop") && !node.view.accepts("stranger"));
 }
@@ -165,57 +151,31 @@ fn a_former_admin_is_not_heard_because_it_has_signed_its_key_binding_again() {
 }
 
 #[test]
-fn records_count_for_nothing_after_the_upgrade() {
+fn after_the_upgrade_only_the_revocations_of_the_own_state_count() {
     let mut node = Upgraded::new();
     node.inherit();
     node.view
         .decide(ROOT, Decision::Inherit(Box::new(Inherited::Complete)));
-    node.receive_revocation("a", "laptop", false);
-
+    node.receive(Inherited::RevokedKeys(id("laptop")));
     assert!(node.view.accepts("laptop"));
+
+    node.legacy.revoked.push(id("laptop"));
+    node.assume();
+    assert!(!node.view.accepts("laptop"));
 }
 
 #[test]
-fn a_promotion_by_a_record_settles_a_conflict_again() {
+fn an_inherited_promotion_settles_a_conflict_again() {
     let mut node = Upgraded::new();
     let chain = credential("b", "d", "laptop", 2);
-    node.receive(&Content::Reissue { chain });
+    node.receive(fact(&chain));
     assert_eq!(node.view.machine("laptop").name, name("laptop"));
 
     // Only the role of `d` changes.
     let chain = credential(ROOT, "d", "laptop", 3);
-    node.receive(&Content::Reissue { chain });
+    node.receive(fact(&chain));
     assert_eq!(node.view.machine("d").name, name("laptop"));
     invariants::places_are_unique(&node.view);
-}
-
-#[test]
-fn a_policy_needs_all_chunks_from_a_present_admin() {
-    let mut node = Upgraded::new();
-    let text: String = (0..40)
-        .map(|it| id(&format!("m{it}")).to_string())
-        .collect();
-    let header = VersionHeader {
-        number: 7,
-        signed_s: NOW_S,
-        parents: vec![],
-    };
-    let chunks = PolicyChunk::sign(header, files(&text), &admin("a"), key("a"));
-    assert!(chunks.len() > 1);
-
-    for publisher in ["a", "b"] {
-        for chunk in chunks.clone() {
-            assert!(node.view.verdict().versions.is_empty());
-            let by = Box::new(admin(publisher));
-            node.receive(&Content::Policy { chunk, by });
-        }
-        assert_eq!(
-            node.view.verdict().versions[&chunks[0].id()].files,
-            files(&text)
-        );
-        node.receive_demotion("a");
-    }
-    assert_eq!(node.importer.highest_void_version(&node.view), Some(7));
 }
 
 #[test]

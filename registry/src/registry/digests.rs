@@ -1,19 +1,15 @@
-//! Separate digests for the records of each protocol revision. The XOR of those that a peer knows
-//! gives a common digest, so records that it cannot read are neither sent to the peer nor
-//! considered missing.
+//! Separate digests for the records that not every node holds. The XOR of those that two nodes share
+//! gives their common digest, so no other record is considered missing.
 
 use crate::Audience;
 use crate::limits::DIGEST_BITS;
 use crate::range::Range;
 use std::collections::BTreeMap;
-use wire::{Record, Revision};
+use wire::Record;
 
-/// Digests by [`Record::revision`].
+/// The digests for every [`Audience`].
 #[derive(Debug, Clone, Default)]
-pub(super) struct RevisionDigests([OfRevision; Revision::CURRENT.number() as usize]);
-
-#[derive(Debug, Clone, Default)]
-struct OfRevision {
+pub(super) struct AudienceDigests {
     common: Digests,
     /// Of the kinds that public members do not hold.
     private: Digests,
@@ -30,17 +26,16 @@ struct Digests {
     ranges: BTreeMap<u64, u64>,
 }
 
-impl RevisionDigests {
+impl AudienceDigests {
     /// Adds or removes a record. `is_soft` is the result of [`crate::Registry::is_soft_state`].
     pub(super) fn toggle(&mut self, key_hash: u64, record: &Record, is_soft: bool) {
         let version_hash = record.version_hash();
-        let of_revision = &mut self.0[usize::from(record.revision().number()) - 1];
         let digests = if is_soft {
-            &mut of_revision.soft
+            &mut self.soft
         } else if record.body().kind.is_private() {
-            &mut of_revision.private
+            &mut self.private
         } else {
-            &mut of_revision.common
+            &mut self.common
         };
         digests.total ^= version_hash;
         let digest = digests.ranges.entry(prefix(key_hash)).or_default();
@@ -65,21 +60,13 @@ impl RevisionDigests {
         (range.bits <= DIGEST_BITS).then(|| parts.fold(0, |digest, (_, part)| digest ^ part))
     }
 
-    /// The digests of a revision and all earlier ones. Revisions later than ours know all our
-    /// kinds.
     fn known(&self, audience: Audience) -> impl Iterator<Item = &Digests> {
-        let revisions = self.0.iter().take(audience.revision.number().into());
-        revisions.flat_map(move |digests| {
-            let private = (!audience.is_public).then_some(&digests.private);
-            let soft = audience.ends.is_none().then_some(&digests.soft);
-            [&digests.common].into_iter().chain(private).chain(soft)
-        })
+        let private = (!audience.is_public).then_some(&self.private);
+        let soft = audience.ends.is_none().then_some(&self.soft);
+        [&self.common].into_iter().chain(private).chain(soft)
     }
 }
 
 fn prefix(key_hash: u64) -> u64 {
     key_hash >> (64 - DIGEST_BITS)
 }
-
-#[cfg(test)]
-mod tests;
