@@ -55,7 +55,7 @@ pub fn portable_hopmesh() -> PathBuf {
 }
 
 /// The `hopmesh` of the oldest supported version, with its add-ons in the same folder:
-/// `$HOPMESH_OLDEST_BIN`, or the one that `cargo xtask test` has built from the git history.
+/// `$HOPMESH_OLDEST_BIN`, or the one that `cargo xtask test mixed` has built from the git history.
 ///
 /// # Panics
 /// If there is none.

@@ -15,7 +15,7 @@ use crate::{Internet, Machine, OwnClock};
 pub const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compatibility");
 /// The folder of version 0.1.0 in [`SAMPLES`].
 pub const VERSION_0_1: &str = "3b3775b";
-/// The folder of version 0.2.0, the oldest supported version.
+/// The folder of version 0.2.0.
 pub const VERSION_0_2: &str = "34f3ec42";
 /// The folder of version 0.3.0.
 pub const VERSION_0_3: &str = "501e15c3";

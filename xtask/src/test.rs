@@ -14,9 +14,9 @@
 pub(crate) mod add_on;
 mod documents;
 mod fingerprint;
-mod formats;
 mod lint;
 mod nextest;
+mod oldest;
 mod platforms;
 mod portable;
 mod quick;
@@ -182,12 +182,7 @@ fn run_tests(
         summary.fail("fingerprints", &failure);
     }
     if selection.has(Group::Mixed) {
-        mixed_networks(selection, nextest, root, summary);
-    } else if selection.has_all_of(Group::Netns) && formats::has_changed() {
-        println!(
-            "\nA format may have changed: testing networks with the oldest supported version."
-        );
-        mixed_networks(selection, nextest, root, summary);
+        mixed_networks(nextest, root, summary);
     }
     if selection.has(Group::Long) {
         long(nextest, root, summary);
@@ -248,31 +243,19 @@ fn compute(selection: &Selection<'_>, nextest: &Nextest<'_>) -> Summary {
     summary
 }
 
-/// Runs the tests of mixed networks, and records with which formats they have passed.
-fn mixed_networks(
-    selection: &Selection<'_>,
-    nextest: &Nextest<'_>,
-    root: Option<Privilege>,
-    summary: &mut Summary,
-) {
+/// Runs the part of `long` in which the oldest supported version runs next to this one.
+fn mixed_networks(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
     const STEP: &str = "mixed networks";
-    let fingerprint = formats::fingerprint();
-    if let Err(failure) = formats::build_oldest() {
+    if let Err(failure) = oldest::build() {
         return summary.fail(STEP, &failure);
     }
-    // The test of the changelog boots three machines with workloads, which takes too long for CI.
-    let filter = format!("binary({}) & not test(changelog::)", formats::PROGRAM);
-    if summary.nextest(STEP, nextest.command("long", Some(&filter), root))
-        && selection.filters.is_empty()
-        && let Some(Err(failure)) = fingerprint.as_ref().map(Fingerprint::save)
-    {
-        summary.fail(STEP, &failure);
-    }
+    let filter = format!("binary({})", oldest::PROGRAM);
+    summary.nextest(STEP, nextest.command("long", Some(&filter), root));
 }
 
 /// Runs the tests of real programs in modules called `long`.
 fn long(nextest: &Nextest<'_>, root: Option<Privilege>, summary: &mut Summary) {
-    if let Err(failure) = formats::build_oldest() {
+    if let Err(failure) = oldest::build() {
         summary.fail("the oldest version", &failure);
     }
     summary.nextest(

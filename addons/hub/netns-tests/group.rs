@@ -8,6 +8,5 @@ AddOn {
     },
     tools: &[],
     sources: &[],
-    formats: &["addons/hub/src/journal.rs"],
     benchmark: Benchmark { name: "topics", crates: &["hopmesh-hub"] },
 }

@@ -5,6 +5,5 @@ AddOn {
     packages: Packages { installed: &[], downloaded: &[] },
     tools: &[],
     sources: &["daemon/src/vwires/", "platform/src/linux/vwire"],
-    formats: &["addons/nsm/protocol/src/"],
     benchmark: Benchmark { name: "wires", crates: &["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"] },
 }

@@ -34,8 +34,6 @@ AddOn {
         "src/dns/view",
         "src/driver/guest_leases",
         "src/driver/reservations",
-        "src/driver/version_0_2",
     ],
-    formats: &[],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },
 }

@@ -1,7 +1,9 @@
 //! The binaries under test start with the frozen state of earlier versions, and keep its meaning.
 
 use netns_tests::frozen::{Frozen, VERSION_0_1, VERSION_0_2, VERSION_0_3, copy_state};
-use netns_tests::{DEADLINE, Echo, Guest, Lab, Machine, await_output, peer, ping, words};
+use netns_tests::{
+    DEADLINE, Echo, Guest, Lab, Machine, await_output, peer, ping, wait_until, words,
+};
 use serde_json::Value;
 
 use crate::{await_denied, await_name, await_open};
@@ -40,7 +42,11 @@ fn check_private_network(version: &str) {
     await_open(laptop, git, PORTS[0]);
     await_denied(laptop, git, PORTS[1]);
     await_denied(admin, git, PORTS[0]);
-    await_output(admin, "resolve git --label zone=home", &git.to_string());
+    await_output(
+        admin,
+        "services resolve git --label zone=home",
+        &git.to_string(),
+    );
     laptop.await_ping([192, 168, 9, 1].into(), DEADLINE);
     laptop.await_ping(
         frozen.machine("friend").underlay4().unwrap().into(),
@@ -84,6 +90,67 @@ fn check_lone_laptop(frozen: &Frozen) -> &Machine {
     await_output(laptop, "guest list", "phone");
     await_output(laptop, "record get notes/door", "open");
     laptop
+}
+
+#[test]
+fn the_log_keeps_the_events_from_before_the_ledger() {
+    for version in [VERSION_0_1, VERSION_0_2] {
+        let frozen = Frozen::restore(version);
+        let events = |machine: &Machine| {
+            let log = machine.json(&words("log -n 0"));
+            let events = log["events"].as_array().unwrap().iter();
+            let earlier = events.filter(|event| event["entry_id"].is_null());
+            let line = |it: &Value| {
+                format!(
+                    "{} {}",
+                    it["by"].as_str().unwrap(),
+                    it["text"].as_str().unwrap()
+                )
+            };
+            Vec::from_iter(earlier.map(line))
+        };
+
+        let member = frozen.start("member");
+        let converted = events(member);
+        println!("{converted:#?}");
+        assert_eq!(converted[0], "admin created the network");
+        for event in [
+            "admin admitted laptop",
+            "admin tagged laptop with staff",
+            "admin approved the route 192.168.9.0/24 via gateway",
+            "admin changed the access policy",
+            "admin revoked revoked",
+            "admin rotated the network key",
+        ] {
+            let count = converted.iter().filter(|it| it.starts_with(event)).count();
+            assert_eq!(count, 1, "{event}");
+        }
+
+        let [admin, ..] = ["admin", "gateway", "laptop"].map(|name| frozen.start(name));
+        await_output(member, "log -n 0", "completed the upgrade");
+        member.stop();
+        assert_eq!(events(frozen.start("member")), converted);
+        assert_eq!(events(admin), converted);
+    }
+}
+
+#[test]
+fn a_revocation_that_only_a_member_knows_reaches_the_admin() {
+    let frozen = Frozen::restore(VERSION_0_2);
+    let records = |name| frozen.machine(name).state_dir().join("records.state");
+    std::fs::copy(records("revoked"), records("admin")).unwrap();
+
+    let [admin, _revoked] = ["admin", "revoked"].map(|name| frozen.start(name));
+    let await_state = |state: &str| {
+        wait_until(&format!("the machine is {state}"), DEADLINE, || {
+            (peer(&admin.everybody(), "revoked")["state"] == state).then_some(())
+        });
+    };
+    await_state("connected");
+
+    frozen.start("member");
+    await_state("revoked");
+    await_output(admin, "log -n 0", "took over the removal of revoked");
 }
 
 #[test]

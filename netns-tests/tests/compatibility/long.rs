@@ -1,15 +1,16 @@
 //! Networks in which the real binaries of the oldest supported version run next to those under
-//! test. An old program cannot join through a new admin, so most machines join with the old one.
+//! test.
 
 mod apt;
-mod changelog;
-mod grants;
+mod inherited;
 mod upgrade;
+
+use std::time::{Duration, Instant};
 
 use hub_netns_tests::Hub;
 use netns_tests::{
     AddOn, DEADLINE, Echo, Internet, Lab, Machine, NatKind, Up, await_output, hopmesh,
-    oldest_hopmesh, words,
+    oldest_hopmesh, wait_until, words,
 };
 use nsm_netns_tests::Nsm;
 use share_netns_tests::https::{Browser, DOMAIN, Member, address};
@@ -18,6 +19,8 @@ use share_netns_tests::{Share, Visitor};
 
 use crate::{await_denied, await_name, await_open};
 
+/// Longer than an idle node waits between two probes, which carry its digest.
+const QUIET: Duration = Duration::from_secs(30);
 /// A node serves both ports, and the policy allows one of them.
 const PORTS: [u16; 2] = [8001, 8002];
 
@@ -47,6 +50,36 @@ fn upgrade(machine: &Machine) -> Up {
     machine.stop();
     machine.install(&[], &hopmesh());
     machine.run_node(&["up"])
+}
+
+/// Waits until the digests of these nodes agree: they hold equally many records, and have not
+/// compared any for longer than the interval of their probes.
+fn await_agreement(machines: &[&Machine]) {
+    let observe = |machine: &&Machine| {
+        let metrics = machine.hopmesh(&["metrics"]).ok();
+        let is_comparison = |line: &&str| {
+            let kinds = ["have", "want", "digests"].map(|kind| format!("kind=\"{kind}\""));
+            line.starts_with("hopmesh_control_datagrams_total")
+                && kinds.iter().any(|it| line.contains(it))
+        };
+        let records = metrics
+            .lines()
+            .find(|it| it.starts_with("hopmesh_registry_records "));
+        let comparisons: String = metrics.lines().filter(is_comparison).collect();
+        (records.unwrap().to_owned(), comparisons)
+    };
+
+    let mut unchanged = (vec![], Instant::now());
+    wait_until("the digests agree", 5 * QUIET, || {
+        let seen: Vec<_> = machines.iter().map(observe).collect();
+        if seen != unchanged.0 {
+            println!("{seen:?}");
+            unchanged = (seen, Instant::now());
+        }
+        let (seen, since) = &unchanged;
+        let has_same_count = seen.iter().all(|(records, _)| *records == seen[0].0);
+        (has_same_count && since.elapsed() > QUIET).then_some(())
+    });
 }
 
 /// Creates an old network of a founder and a member, and upgrades the machines that are to be new.
@@ -80,16 +113,16 @@ fn a_new_program_joins_an_old_founder() {
 }
 
 #[test]
-fn an_old_program_must_be_upgraded_to_join_a_new_founder() {
+fn an_old_program_joins_a_new_founder_and_through_an_old_member() {
     let lab = Lab::new();
     let founder = New.machine(&lab, "founder");
-    let late = Old.machine(&lab, "late");
-    let up = founder.up();
+    let [member, late] = ["member", "late"].map(|name| Old.machine(&lab, name));
+    founder.up();
+    let up = member.join(&founder.invite(&[]));
     let invite = founder.invite(&[]);
+    await_agreement(&[&founder, &member]);
 
-    late.refused(&["join", &invite, "--node-name", "late"], &[]);
-
-    late.install(&[], &hopmesh());
+    founder.stop();
     late.join(&invite);
     late.await_ping(up.v4.into(), DEADLINE);
 }
@@ -100,7 +133,7 @@ fn an_open_network_is_upgraded_in_either_order() {
         let lab = Lab::new();
         let machines = ["founder", "stranger"].map(|name| Old.machine(&lab, name));
         let [founder, stranger] = &machines;
-        let up = founder.run_node(&words("up --open --node-name founder"));
+        let up = founder.run_node(&words("up --open --machine-name founder"));
         let link = up.invite.as_ref().unwrap();
         let _servers = PORTS.map(|port| Echo::start(founder, port));
         founder.json(&["publish", "chess", "--port", &PORTS[0].to_string()]);

@@ -1,5 +1,5 @@
-//! Upgrades from the oldest supported version: its frozen state, and networks in which it runs next
-//! to this version. See tests/compatibility/README.md.
+//! Upgrades: the frozen state of earlier versions, and networks in which the oldest supported one runs
+//! next to this version. See tests/compatibility/README.md.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of a test are part of it")]
 

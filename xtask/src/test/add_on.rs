@@ -20,8 +20,6 @@ pub(crate) struct AddOn {
     /// Beginnings of further paths on which it depends, apart from the API: other add-ons, and code
     /// of the core that only its tests use.
     sources: &'static [&'static str],
-    /// Beginnings of the paths of its formats that have no derived encoding.
-    pub(super) formats: &'static [&'static str],
     pub(crate) benchmark: Benchmark,
 }
 

@@ -44,7 +44,7 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
     install_old_packages(&server, &machine);
     laptop.up();
     server.shell(&format!(
-        "hopmesh join {} --node-name server",
+        "hopmesh join {} --machine-name server",
         laptop.invite(&[])
     ));
     for package in &package::all() {
@@ -95,12 +95,18 @@ fn apt_upgrade_keeps_the_membership_and_the_ssh_connection_in_which_it_runs() {
     assert!(ssh.done(5 * DEADLINE).ok().ends_with("goodbye\n"));
 }
 
-/// The old `xtask` packs the old programs with the units and scripts of its own commit.
-pub(super) fn install_old_packages(server: &Booted, machine: &Machine) {
+/// The old `xtask` packs the old programs with the units and scripts of its own commit. The
+/// packages get a lower version, because the checkout may still have the same.
+fn install_old_packages(server: &Booted, machine: &Machine) {
     let pack = r#"DPKG_DEB_COMPRESSOR_TYPE=none "$(dirname "$1")/xtask" deb --binary "$1" --output old
-        mv old/*.deb "$2""#;
+        for package in old/*.deb; do
+            dpkg-deb --raw-extract "$package" tree
+            sed -i 's/0\.3\.0/0.3.0~old/g' tree/DEBIAN/control
+            dpkg-deb -Znone --build tree "$2"
+            rm -r tree
+        done"#;
     shell(machine, pack, &[oldest_hopmesh(), server.path("root")]);
-    server.shell("apt-get install --yes --no-install-recommends /root/*_0.2.0_*.deb");
+    server.shell("apt-get install --yes --no-install-recommends /root/*_0.3.0~old_*.deb");
 }
 
 /// Returns a folder with the packages under test, signed with a new key.
@@ -137,7 +143,7 @@ fn checksums(server: &Booted) -> Vec<String> {
     package::all().iter().map(checksum).collect()
 }
 
-pub(super) fn check_new_version_runs(server: &Booted) {
+fn check_new_version_runs(server: &Booted) {
     for package in &package::all() {
         let version = server.shell(&format!(
             "dpkg-query --show --showformat '${{Version}}' {package}"

@@ -1,11 +1,12 @@
-//! A network of version 0.2 is upgraded one machine at a time, while its admins keep deciding.
+//! A network of version 0.3 is upgraded one machine at a time, while packets flow and its admins keep
+//! deciding.
 
 use std::net::IpAddr;
 
-use netns_tests::{DEADLINE, Echo, Lab, Machine, Up, await_output, wait_until, words};
+use netns_tests::{DEADLINE, Echo, Lab, Machine, Up, await_output, stop_ping, wait_until, words};
 use serde_json::Value;
 
-use super::{New, Old, PORTS, upgrade};
+use super::{New, Old, PORTS, await_agreement, upgrade};
 use crate::{await_denied, await_name, await_open};
 
 const SUBNET: &str = "192.168.9.0/24";
@@ -31,49 +32,21 @@ const KEPT: [&str; 7] = [
 ];
 
 #[test]
-fn the_holder_of_the_root_key_is_upgraded_first() {
+fn the_decisions_of_both_versions_apply_everywhere_during_an_upgrade() {
     let mut network = Network::found();
-    network.upgrade(&["founder"]);
-    network.check_warnings(&network.founder, "dns add scanner A 192.168.9.21");
-    network.upgrade(&["router"]);
-    network.await_scanner();
+    network.upgrade(&["founder", "router"]);
 
-    // The decisions of the old admin apply on both versions.
+    network.founder.run("dns add scanner A 192.168.9.21");
+    network.founder.run("tag spare --add loan");
     network.swap_ports("second");
-    network.second.run("tag spare lent");
-    network.await_tags_of_spare(&network.members(), &["lent"]);
-    network.revoke_spare(&network.second);
+    network.second.run("tag spare --add lent");
+    network.await_tags_of_spare(&["lent", "loan"]);
+    network.await_scanner();
+    network.revoke_spare(&network.founder);
+    network.await_agreement();
 
     network.upgrade(&["runner", "second", "laptop"]);
     network.check_completion();
-}
-
-#[test]
-fn the_holder_of_the_root_key_is_upgraded_last() {
-    let mut network = Network::found();
-    network.upgrade(&["laptop", "second"]);
-
-    // The upgraded admin needs no root key for its commands.
-    network.check_warnings(&network.second, "dns add scanner A 192.168.9.21");
-    network.check_warnings(&network.second, "tag spare --add loan");
-    network.await_scanner();
-    let newcomer = New.machine(&network.lab, "newcomer");
-    newcomer.join(&network.second.machine.invite(&[]));
-    for node in network.upgraded() {
-        newcomer.await_ping(node.address(), DEADLINE);
-    }
-
-    // The old admin knows none of these decisions, and its own must not undo them.
-    network.swap_ports("founder");
-    network.founder.run("tag spare lent");
-    network.await_tags_of_spare(&network.upgraded(), &["lent", "loan"]);
-    network.revoke_spare(&network.second);
-
-    network.upgrade(&["runner", "router", "founder"]);
-    network.check_completion();
-    for node in network.members() {
-        newcomer.await_ping(node.address(), DEADLINE);
-    }
 }
 
 /// A member that serves both [`PORTS`], and publishes the service `NAME-web`.
@@ -130,13 +103,6 @@ impl Node {
             peers.any(is_revoked).then_some(())
         });
     }
-
-    /// The actions of all events in the log.
-    fn actions(&self) -> Vec<Value> {
-        let log = self.run("log -n 0");
-        let events = log["events"].as_array().unwrap().iter();
-        events.map(|event| event["action"].clone()).collect()
-    }
 }
 
 /// A network with one of each thing that an upgrade must keep.
@@ -174,10 +140,10 @@ impl Network {
             Node::start(
                 &lab,
                 name,
-                &format!("join {invite} --node-name {first_name}"),
+                &format!("join {invite} --machine-name {first_name}"),
             )
         };
-        let founder = Node::start(&lab, "founder", "up --node-name founder");
+        let founder = Node::start(&lab, "founder", "up --machine-name founder");
         let second = join("second", "second", &founder, "--role admin");
         let mut network = Self {
             router: join("router", "box", &founder, "--tag server"),
@@ -260,7 +226,15 @@ impl Network {
     fn upgrade(&mut self, names: &[&'static str]) {
         for name in names {
             let node = self.member(name);
+            let others = self.members().into_iter().filter(|it| it.name() != *name);
+            let [from, to, ..] = others.collect::<Vec<_>>()[..] else {
+                panic!("the network has five members")
+            };
+            let flow = from.machine.ping_on(to.address(), 50);
             let up = upgrade(&node.machine);
+            from.machine.await_ping(node.address(), DEADLINE);
+            let flow = stop_ping(flow);
+            assert!(flow.received > 0 && flow.lost().is_empty(), "{flow:?}");
             assert_eq!((&up.id, up.addresses()), (&node.up.id, node.up.addresses()));
 
             self.upgraded.push(name);
@@ -336,37 +310,14 @@ impl Network {
         self.members().into_iter().map(describe).collect()
     }
 
-    /// Runs a command on an upgraded admin. It and `invite` must name the old permanent members,
-    /// and the log must not claim that the upgrade is complete.
-    fn check_warnings(&self, admin: &Node, command: &str) {
-        let names_old_machines = |line: &str| {
-            let done = admin.machine.hopmesh(&words(line));
-            assert_eq!(done.code, Some(0), "{done:?}");
-
-            let said = format!("{}{}", done.stdout, done.stderr);
-            let permanent = ["founder", "second", "router", "laptop"].into_iter();
-            let mut others = permanent.filter(|name| *name != admin.name());
-            others.all(|name| said.contains(name) != self.upgraded.contains(&name))
-        };
-
-        wait_until("`invite` names the old machines", DEADLINE, || {
-            names_old_machines("invite").then_some(())
-        });
-        assert!(
-            names_old_machines(command),
-            "`{command}` must name the old machines"
-        );
-        assert!(!admin.actions().contains(&"completed-upgrade".into()));
-    }
-
     fn await_scanner(&self) {
-        for node in self.upgraded() {
+        for node in self.members() {
             node.await_name("scanner", SCANNER.into());
         }
     }
 
-    fn await_tags_of_spare(&self, viewers: &[&Node], tags: &[&str]) {
-        for viewer in viewers {
+    fn await_tags_of_spare(&self, tags: &[&str]) {
+        for viewer in self.members() {
             let what = format!(
                 "{} shows {} with {tags:?}",
                 viewer.name(),
@@ -379,22 +330,14 @@ impl Network {
         }
     }
 
+    fn await_agreement(&self) {
+        let members = self.members();
+        await_agreement(&Vec::from_iter(members.iter().map(|node| &node.machine)));
+    }
+
     /// Checks the network after its last machine was upgraded.
     fn check_completion(&self) {
-        let expected = ["inherited", "upgraded", "completed-upgrade"].map(Value::from);
-        for node in self.members() {
-            let what = format!("the log of {} has {expected:?}", node.name());
-            wait_until(&what, DEADLINE, || {
-                let actions = node.actions();
-                expected.iter().all(|it| actions.contains(it)).then_some(())
-            });
-        }
-
-        // The records of version 0.2 no longer count, so the ledger alone must have everything.
-        for node in self.members() {
-            node.machine.stop();
-            node.machine.run_node(&["up"]);
-        }
+        self.await_agreement();
         self.check();
         self.await_scanner();
         for node in self.members() {
