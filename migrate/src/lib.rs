@@ -1,4 +1,4 @@
-//! Converts the state of Hopmesh 0.1 and 0.2. No other crate knows their formats.
+//! Converts the state of Hopmesh 0.1 and 0.2. No other crate knows their records.
 //!
 //! These versions kept the decisions of admins in records. [`convert`] turns the records of one
 //! machine into a [`Legacy`], once, before its node starts. The node assumes those facts until the
@@ -99,6 +99,10 @@ pub fn extend(
     let mut legacy = legacy.clone();
     proofs.append(&mut new);
     derive_facts(&mut legacy, proofs, &decisions, own, ledger);
+
+    // The end of an admin voids its revocations.
+    let valid: BTreeSet<NodeId> = legacy.facts.iter().filter_map(revoked_node).collect();
+    legacy.revoked.retain(|node| valid.contains(node));
     Some(legacy)
 }
 

@@ -266,6 +266,13 @@ fn machines_that_exchange_their_proofs_in_any_parts_get_the_same_facts() {
 }
 
 #[test]
+fn the_proof_of_a_demotion_voids_a_revocation_of_the_own_state() {
+    let legacy = converted(&[revocation("a", "c"), revocation("b", "d")]);
+    let legacy = extended(&legacy, &[demotion(ROOT, "a")]).unwrap();
+    assert_eq!(legacy.revoked, [id("d")]);
+}
+
+#[test]
 fn removals_are_offered_first() {
     let removal = revocation("a", "c");
     let legacy = converted(&[reissue("a", "c", 1), removal.clone()]);

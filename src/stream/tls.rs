@@ -50,7 +50,7 @@ impl Acceptor {
         }
     }
 
-    /// Starts TLS if the client does. Older nodes and reverse proxies send plain HTTP to the same
+    /// Starts TLS if the client does. Reverse proxies send plain HTTP to the same
     /// port.
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Connection> {
         if !is_offered(&stream).await? {

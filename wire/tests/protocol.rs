@@ -339,7 +339,7 @@ fn documented_labels_match_the_code() {
     let table = table("Labels");
     assert_eq!(
         table.len(),
-        50,
+        49,
         "this test must check every documented label"
     );
     let label = |name: &str| table[name][1];

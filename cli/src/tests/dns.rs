@@ -23,7 +23,7 @@ fn dns_says_which_entries_apply_and_why_others_do_not() {
     ];
     let reply = api::DnsEntries {
         entries: entries.map(entry).into(),
-        ignored_by: vec!["old".to_owned()],
+        ignored_by: vec![],
         ..<_>::default()
     };
     let daemon = FakeDaemon::new().on(move |_: api::ListDnsRequest| Ok(reply.clone()));

@@ -167,7 +167,7 @@ fn exit_use_none_works_without_a_daemon() {
 
 #[test]
 fn exit_arguments_reach_the_daemon() {
-    for (word, withdraw) in [("offer", false), ("remove", true), ("withdraw", true)] {
+    for (word, withdraw) in [("offer", false), ("remove", true)] {
         assert_sends::<_, api::OfferExitReply>(&["exit", word], api::OfferExitRequest { withdraw });
     }
     for (word, node) in [("b", Some("b".to_owned())), ("none", None)] {

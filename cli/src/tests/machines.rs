@@ -34,7 +34,7 @@ fn machines() -> Vec<api::Machine> {
     vec![
         machine("desk", 1, &["admin"], "Debian 12"),
         api::Machine {
-            revision: Some(4),
+            revision: Some(9),
             ..machine("nas", 3, &["member"], "")
         },
         api::Machine {
@@ -84,7 +84,7 @@ fn commands_name_their_machine() {
 }
 
 #[test]
-fn changes_that_older_machines_ignore_print_a_warning() {
+fn changes_print_their_warnings() {
     let warnings = || texts(&["upgrade c"]);
     let demote = move |api::DemoteRequest { node }| {
         let kept_members = texts(&["d", "e"]);

@@ -112,11 +112,7 @@ fn route_commands_print_their_results() {
         daemon.run(&advertise).json(),
         json!({ "node": "b", "prefix": "10.50.1.0/24", "is_approved": false })
     );
-    for (word, is) in [
-        ("approve", "is approved"),
-        ("remove", "is not a router"),
-        ("reject", "is not a router"),
-    ] {
+    for (word, is) in [("approve", "is approved"), ("remove", "is not a router")] {
         let arguments = ["route", word, "b", "10.50.1.0/24"];
         assert!(
             daemon.run(&arguments).out.starts_with(&format!("b {is}")),

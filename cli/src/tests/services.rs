@@ -423,11 +423,6 @@ fn publish_prints_the_name_and_unpublish_confirms() {
             .out
             .ends_with(":80\nWarning: Nothing listens.\n")
     );
-    let ignored = daemon.run(&["publish", "web", "--port", "80", "--proxy-protocol"]);
-    assert_eq!(
-        ignored.code, 1,
-        "a daemon that ignores the option must be reported"
-    );
     let to = ["publish", "web", "--port", "80", "--to", "[fd00::9]:631"];
     let said = "web is published at web.home.internal:80, proxied to [fd00::9]:631\n";
     assert_eq!(daemon.run(&to).out, said);

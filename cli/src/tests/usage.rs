@@ -58,11 +58,7 @@ const COMMANDS: &[&[&str]] = &[
     &["cert"],
     &["trust", "--system"],
     &["ca", "replace", "--admin-days", "60", "--yes"],
-    &["services"],
     &["services", "resolve", "web"],
-    &["services", "watch"],
-    &["services", "remove", "web"],
-    &["swarm", "web"],
     &["record", "list"],
     &["web"],
     &["set", "log.level", "warn"],
@@ -153,10 +149,7 @@ fn global_arguments_work_before_and_after_every_command() {
 
 #[test]
 fn the_help_of_every_command_has_an_example() {
-    for &words in COMMANDS
-        .iter()
-        .filter(|words| !["resolve", "watch", "unpublish", "swarm"].contains(&words[0]))
-    {
+    for &words in COMMANDS {
         let done = hopmesh(&[words[0], "--help"]);
         assert_eq!((done.code, done.err.as_str()), (0, ""), "{words:?}");
         assert!(
@@ -245,7 +238,6 @@ const MISTAKES: &[&[&str]] = &[
     &["services", "resolve"],
     &["services", "resolve", "web", "--label", "=x"],
     &["services", "watch", "web", "db"],
-    &["swarm"],
     &["services", "watch", "--rtt"],
     &["ip", "-4", "-6"],
     &["record"],
@@ -299,7 +291,7 @@ fn an_unknown_command_gets_one_suggestion() {
         );
     }
     assert!(
-        !hopmesh(&["swarn"]).err.contains("swarm"),
+        !hopmesh(&["complet"]).err.contains("'complete'"),
         "hidden commands must stay hidden"
     );
 }

@@ -326,7 +326,7 @@ mod tests {
             (Permission::Publish, 2),
             (Permission::Records, 5),
             (Permission::Metrics, 1),
-            (Permission::Wires, 8),
+            (Permission::Wires, 7),
         ];
         for (permission, count) in counts {
             assert_eq!(programs(permission), count, "{permission}");

@@ -58,13 +58,17 @@ impl Ledger {
         }
     }
 
-    /// Whether the root key has ended an admin by an entry. It has first signed all facts that it
-    /// knew, so any others of that admin are beyond the cut.
+    /// Whether the root key has ended an admin by an entry, or has signed the fact of its end. It has
+    /// signed all facts that it knew with that, so any others of that admin are beyond the cut.
     #[must_use]
     pub fn is_ended_by_entry(&self, admin: &NodeId) -> bool {
-        let inherited = self.judge.index.inherited.machine(admin);
-        let has_ended_before = inherited.is_some_and(|it| it.role == InheritedRole::FormerAdmin);
-        self.verdict().offices.get(admin) == Some(&Office::Ended) && !has_ended_before
+        let inherited = &self.judge.index.inherited;
+        let is_former = |it: &InheritedMachine| it.role == InheritedRole::FormerAdmin;
+        if inherited.signed.machines.get(admin).is_some_and(is_former) {
+            return true;
+        }
+        let is_only_assumed = inherited.machine(admin).is_some_and(is_former);
+        self.verdict().offices.get(admin) == Some(&Office::Ended) && !is_only_assumed
     }
 
     /// Whether a node has signed an entry, and so has been converted.
@@ -78,6 +82,11 @@ impl Ledger {
     pub fn awaits_upgrade_of(&self, node: &NodeId) -> bool {
         let inherited = &self.judge.index.inherited;
         inherited.machine(node).is_some() && !inherited.upgraded.contains(node)
+    }
+
+    /// The nodes that have signed [`crate::Note::Upgraded`].
+    pub fn upgraded(&self) -> impl Iterator<Item = &NodeId> {
+        self.judge.index.inherited.upgraded.iter()
     }
 
     /// Whether these keys were revoked before the ledger. No approval lifts that.

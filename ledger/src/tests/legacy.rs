@@ -129,6 +129,20 @@ fn the_end_of_an_admin_voids_its_late_credentials_but_keeps_its_revocations() {
 }
 
 #[test]
+fn a_signed_demotion_voids_the_credentials_on_a_machine_that_has_missed_it() {
+    let mut node = Upgraded::new();
+    let Inherited::Machine(mut demoted) = fact(&credential("b", "a", "a", 2)) else {
+        panic!("a credential makes a machine")
+    };
+    demoted.role = InheritedRole::FormerAdmin;
+    let fact = Box::new(Inherited::Machine(demoted));
+    node.view.decide(ROOT, Decision::Inherit(fact));
+    node.assume();
+
+    assert!(node.view.is_ended_by_entry(&id("a")) && !node.view.accepts("laptop"));
+}
+
+#[test]
 fn a_former_admin_is_not_heard_because_it_has_signed_its_key_binding_again() {
     let mut view = View::founded();
     let mut claims = admin("d").claims().clone();

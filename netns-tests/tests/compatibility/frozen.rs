@@ -118,13 +118,18 @@ fn the_log_keeps_the_events_from_before_the_ledger() {
             "admin admitted laptop",
             "admin tagged laptop with staff",
             "admin approved the route 192.168.9.0/24 via gateway",
-            "admin changed the access policy",
             "admin revoked revoked",
             "admin rotated the network key",
         ] {
             let count = converted.iter().filter(|it| it.starts_with(event)).count();
             assert_eq!(count, 1, "{event}");
         }
+
+        assert!(
+            converted
+                .iter()
+                .any(|it| it.starts_with("admin changed the access policy"))
+        );
 
         let [admin, ..] = ["admin", "gateway", "laptop"].map(|name| frozen.start(name));
         await_output(member, "log -n 0", "completed the upgrade");

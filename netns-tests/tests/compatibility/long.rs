@@ -56,7 +56,8 @@ fn upgrade(machine: &Machine) -> Up {
 /// compared any for longer than the interval of their probes.
 fn await_agreement(machines: &[&Machine]) {
     let observe = |machine: &&Machine| {
-        let metrics = machine.hopmesh(&["metrics"]).ok();
+        let metrics = machine.json(&["metrics"]);
+        let metrics = metrics["text"].as_str().unwrap();
         let is_comparison = |line: &&str| {
             let kinds = ["have", "want", "digests"].map(|kind| format!("kind=\"{kind}\""));
             line.starts_with("hopmesh_control_datagrams_total")

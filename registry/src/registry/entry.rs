@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_collision_keeps_the_earlier_revision_then_the_shorter_name() {
+    fn a_hash_collision_drops_an_application_record_or_else_the_longer_name() {
         let now = Instant::now();
         let of_kind = |kind, owner: u8, name: &str, sequence| {
             let key = Key {
@@ -131,10 +131,10 @@ mod tests {
         let first = place(9, "web", 1);
         let second = place(1, "web/x7", u64::MAX);
         assert!(first.outranks(&second) && !second.outranks(&first));
-        let later = of_kind(Kind::Guest, 1, "a", u64::MAX);
+        let later = of_kind(Kind::AppRecord, 1, "a/b", u64::MAX);
         assert!(
             second.outranks(&later) && !later.outranks(&second),
-            "the earlier revision must win, since older nodes cannot store guests"
+            "an application record must lose"
         );
         assert!(place(1, "web", 1).outranks(&place(2, "web", 9)));
         assert!(

@@ -206,8 +206,13 @@ fn the_state_of_version_0_1_is_read() {
     ];
     assert_eq!(
         counts,
-        [1, 3, 1],
+        [1, 2, 1],
         "unexpected counts of invites, records and contacts"
+    );
+    assert_eq!(
+        loaded.legacy.facts.len(),
+        2,
+        "both machines must be inherited"
     );
     assert_eq!(
         (loaded.published_services.len(), loaded.leases.claims.len()),

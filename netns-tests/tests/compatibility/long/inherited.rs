@@ -20,12 +20,12 @@ fn a_network_that_has_completed_its_first_upgrade_is_upgraded_again() {
 }
 
 #[test]
-fn a_network_that_is_halfway_is_completed_by_the_old_holder_of_the_root_key() {
-    check_halfway(&["member", "laptop"], &["admin"]);
+fn a_network_that_is_halfway_is_upgraded_with_the_root_key_last() {
+    check_halfway(&["member"], &["laptop"]);
 }
 
 #[test]
-fn a_network_that_is_halfway_is_completed_by_the_new_holder_of_the_root_key() {
+fn a_network_that_is_halfway_is_upgraded_with_the_root_key_first() {
     check_halfway(&["admin", "laptop"], &["member"]);
 }
 
@@ -47,6 +47,10 @@ fn check_halfway(before: &[&str], after: &[&str]) {
 
     gateway.install(&[], &hopmesh());
     frozen.start("gateway");
+    if !before.contains(&"admin") {
+        // Version 0.3 completes the upgrade only while a peer holds the same old records.
+        upgrade(admin);
+    }
     await_completion(&frozen);
     upgrade_in_turn(&frozen, after);
     for name in before {

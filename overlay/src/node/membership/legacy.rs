@@ -3,7 +3,7 @@
 //! ```text
 //! each node       assumes its facts, and offers their proofs to its peers
 //! the root key    signs the facts that its holder assumes
-//! each node       signs that the ledger has all its facts
+//! each node       signs that the root key has seen all its facts
 //! the root key    signs that there is nothing more to inherit, once all members have done so
 //! ```
 //!
@@ -11,6 +11,7 @@
 //! the proofs travel. This node does not read them: its caller verifies them.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use ledger::{Cause, Decision, Inherited, Legacy, Note};
 use minicbor::bytes::ByteVec;
@@ -20,7 +21,7 @@ use wire::legacy::LegacyMessage;
 use wire::{Chain, Claims, NodeId};
 
 use super::{Context, Membership, MembershipOutput};
-use crate::limits::PROOFS_PER_BATCH;
+use crate::limits::{PROOFS_PER_BATCH, REVIEW_INTERVAL};
 use crate::state::StateFile;
 
 /// The state of the exchange of proofs with the connected peers.
@@ -34,6 +35,7 @@ pub(super) struct ProofExchange {
 /// How far we have read the proofs of one offer.
 struct Reading {
     digest: u64,
+    since: Instant,
     /// The next proof; `None` after the last one.
     next: Option<u16>,
     batch: Vec<ByteVec>,
@@ -90,14 +92,12 @@ impl Membership {
         }
 
         if self.members.ledger.verdict().is_upgraded {
-            self.forget_proofs();
-        } else if self.members.ledger.assumed().is_empty() {
-            self.report_upgrade(context);
-        } else {
-            for peer in context.peers.connected() {
-                self.offer_proofs(peer.node);
-            }
+            return self.forget_proofs();
         }
+        for peer in context.peers.connected() {
+            self.offer_proofs(peer.node);
+        }
+        self.report_upgrade(context);
     }
 
     /// Adopts the credential that an admin has signed while this machine was off.
@@ -162,24 +162,29 @@ impl Membership {
         }
     }
 
-    /// Signs that the ledger has all our facts, and with the root key, that it has those of all
-    /// members.
+    /// Signs that the root key has seen all our facts, and with the root key, that it has seen those
+    /// of all members. It may have refused some.
     fn report_upgrade(&mut self, context: &Context<'_>) {
         let own = self.members.own_id();
-        if self.members.ledger.awaits_upgrade_of(&own) {
+        let is_at_root = |(node, digest): (&NodeId, &u64)| {
+            *digest == self.members.legacy_digest() && self.holds_root_key(*node, context.registry)
+        };
+        let is_signed = self.members.ledger.assumed().is_empty();
+        if self.members.ledger.awaits_upgrade_of(&own)
+            && (is_signed || self.proofs.delivered.iter().any(is_at_root))
+        {
             let _unwritten = self.sign(Decision::Note(Note::Upgraded), Cause::Duty, context);
         }
-        if self.root_key().is_err() {
+        if !is_signed || self.root_key().is_err() {
             return;
         }
 
-        // Suspended members may return. A peer that we cannot judge may be one whose records we have
-        // lost.
+        // Suspended members may return. If no other machine has reported, we may have lost the
+        // records that name them.
         let members = &self.members;
         let is_awaited = |claims: &Claims| members.ledger.awaits_upgrade_of(&claims.node);
-        let is_judged = |node| members.credentials(node).is_some() || members.is_former(node);
         let is_complete = !members.invited().chain(members.suspended()).any(is_awaited)
-            && context.peers.keys().all(is_judged);
+            && members.ledger.upgraded().any(|node| *node != own);
         if is_complete {
             let decision = Decision::Inherit(Box::new(Inherited::Complete));
             let _unwritten = self.decide_as_root(decision, Cause::Duty, context);
@@ -207,10 +212,12 @@ impl Membership {
 
 /// The exchange of proofs. An offer is repeated at each review, which also repairs a lost message.
 impl Membership {
-    /// Offers our proofs to a peer, while the root key has not signed all our facts.
+    /// Offers our proofs to a peer, while the root key has not signed all our facts, or all of the
+    /// peer's: we may know that these are void.
     pub(super) fn offer_proofs(&mut self, node: NodeId) {
         let ledger = &self.members.ledger;
-        if ledger.assumed().is_empty() || ledger.verdict().is_upgraded || self.is_public() {
+        let is_needed = !ledger.assumed().is_empty() || self.proofs.readings.contains_key(&node);
+        if !is_needed || ledger.verdict().is_upgraded || self.is_public() {
             return;
         }
         let digest = self.members.legacy_digest();
@@ -219,9 +226,14 @@ impl Membership {
         }
     }
 
-    pub(crate) fn handle_legacy_message(&mut self, node: NodeId, message: LegacyMessage) {
+    pub(crate) fn handle_legacy_message(
+        &mut self,
+        node: NodeId,
+        message: LegacyMessage,
+        now: Instant,
+    ) {
         let answer = match message {
-            LegacyMessage::Offer { digest } => Some(self.answer_offer(node, digest)),
+            LegacyMessage::Offer { digest } => self.answer_offer(node, digest, now),
             LegacyMessage::Want { index } => {
                 let proof = self.members.legacy().proofs.get(usize::from(index));
                 let proof = proof.cloned().unwrap_or_else(|| vec![].into());
@@ -238,25 +250,27 @@ impl Membership {
         }
     }
 
-    fn answer_offer(&mut self, node: NodeId, digest: u64) -> LegacyMessage {
+    fn answer_offer(&mut self, node: NodeId, digest: u64, now: Instant) -> Option<LegacyMessage> {
         // Anyone can be a public member, and each reading takes memory.
         let is_wanted = !self.members.ledger.verdict().is_upgraded
             && !self.members.is_public(&node)
             && digest != self.members.legacy_digest();
         if !is_wanted {
-            return LegacyMessage::Done { digest };
+            return Some(LegacyMessage::Done { digest });
         }
 
         let new = || Reading {
             digest,
+            since: now,
             next: Some(0),
             batch: vec![],
         };
         let reading = self.proofs.readings.entry(node).or_insert_with(new);
-        if reading.digest != digest {
+        // Each reading may cause a verification of all proofs.
+        if reading.digest != digest && now >= reading.since + REVIEW_INTERVAL {
             *reading = new();
         }
-        reading.request()
+        (reading.digest == digest).then(|| reading.request())
     }
 
     fn take_proof(&mut self, node: NodeId, index: u16, proof: ByteVec) -> Option<LegacyMessage> {

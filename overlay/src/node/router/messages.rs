@@ -178,7 +178,7 @@ impl Node {
                 );
             }
             Message::Legacy(message) => self.with_membership(
-                |membership, _| membership.handle_legacy_message(node, message),
+                |membership, _| membership.handle_legacy_message(node, message, now),
                 now,
             ),
             Message::Enrolment { joiner, bytes } => self.with_membership(
@@ -306,6 +306,7 @@ fn may_trigger_long_replies(message: &Message) -> bool {
     matches!(
         message,
         Message::Have { .. }
+            | Message::Legacy(wire::legacy::LegacyMessage::Want { .. })
             | Message::Want { .. }
             | Message::Digests { .. }
             | Message::Find { .. }

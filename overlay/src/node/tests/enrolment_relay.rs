@@ -241,10 +241,19 @@ fn relayed_joiners_and_messages_are_bounded() {
     };
     let invites: Vec<_> = (0..=50).map(|_| invite()).collect();
     lab.run(5 * SECOND);
+
+    // The member would not relay to an issuer that stays silent.
+    let (member, (id, mac_key)) = (lab.id(1), invites[0]);
+    let bytes = write_enrolment(2, &id, 0, &[1; 96], &mac_key).into();
+    let answer = Message::Enrolment { joiner: 0, bytes };
+    let run = |lab: &mut Lab, duration| {
+        lab.command(0, |node, now| node.send(&member, &answer, now));
+        lab.run(duration);
+    };
+
     for n in 0..JOINERS_PER_INVITE_MAX as u8 + 10 {
-        let (id, mac_key) = invites[0];
         lab.arrive(&first(&lab, 1, n, id, mac_key));
-        lab.run(SECOND / 40);
+        run(&mut lab, SECOND / 40);
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_PER_INVITE_MAX);
     let of_others = |lab: &mut Lab, n: u8| {
@@ -253,10 +262,10 @@ fn relayed_joiners_and_messages_are_bounded() {
     };
     for n in 0..JOINERS_MAX as u8 {
         of_others(&mut lab, n);
-        lab.run(SECOND / 40);
+        run(&mut lab, SECOND / 40);
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_MAX);
-    lab.run(SECOND);
+    run(&mut lab, SECOND);
     let before = sent_to(&lab, lab.machines[0].remote);
     (0..200).for_each(|n| of_others(&mut lab, n));
     let passed_on = sent_to(&lab, lab.machines[0].remote) - before;

@@ -99,7 +99,7 @@ fn without_the_root_key_facts_reach_members_and_newcomers_and_the_exchange_ends(
 fn a_founder_that_has_lost_its_records_waits_for_those_of_its_peers() {
     let mut lab = Lab::converted(&["b", "c"]);
     let founder = &mut lab.machines[0];
-    founder.files.remove(&StateFile::Legacy);
+    founder.files.clear();
     founder.inherit(&[founder.fact()]);
     lab.start_all(&[0]);
     assert!(!lab.ledger(0).verdict().is_upgraded);

@@ -290,14 +290,9 @@ fn link_seeds() -> Vec<Seed> {
         item(FIRST, 3, &[b"\x82\0\x81", will]),
         item(FIRST, 4, &[b"\x82\x08\x81\x07"]),
     ];
-    let old = [
-        frame(FIRST, &[b"\x82\0\x81\x01", &filters[..]].concat()),
-        item(FIRST, 1, &[b"\x82\x01\x82", message, b"\x01"]),
-    ];
     vec![
         ("hub_link", "current", join(&current)),
         ("hub_link", "wills", join(&wills)),
-        ("hub_link", "old", join(&old)),
         (
             "hub_link",
             "refused-variant",
