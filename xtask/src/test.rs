@@ -5,8 +5,7 @@
 //!    schedules them.
 //! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute,
 //!    so load cannot fail them.
-//! 4. Runs `mixed` on request or if a format has changed, and `long`, `long-sim`, `seeds`,
-//!    `platforms` and `soak` on request.
+//! 4. Runs `mixed`, `long`, `long-sim`, `seeds`, `platforms` and `soak` on request.
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed
 //! tests.

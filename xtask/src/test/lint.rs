@@ -96,7 +96,7 @@ mod tests {
         for path in ["wire/src/lib.rs", "wire/PROTOCOL.md", "clippy.toml"] {
             assert!(is_input(path), "{path}");
         }
-        for path in ["docs/guide/dns.md", "tests/compatibility/tested", RECORD] {
+        for path in ["docs/guide/dns.md", "addons/hub/netns-tests/tested", RECORD] {
             assert!(!is_input(path), "{path}");
         }
     }
