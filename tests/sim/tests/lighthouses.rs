@@ -410,13 +410,19 @@ fn only_one_lighthouse_forwards_a_link_state() {
     let mut world = network(13);
     run(&mut world, DISPLACEMENT_TIME);
     let lighthouses = lighthouses(&world);
-    let (leaf, _) = strangers(&world);
 
-    let before = datagrams(&world, &lighthouses, "record");
-    set_hop(&mut world, leaf, false);
-    run(&mut world, 3 * SECOND);
-    let forwarded = datagrams(&world, &lighthouses, "record") - before;
-    assert!(forwarded < 2 * LIGHTHOUSES as u64, "{forwarded}");
+    let mut forwarded = vec![];
+    for leaf in leaves(&world) {
+        let before = datagrams(&world, &lighthouses, "record");
+        set_hop(&mut world, leaf, false);
+        run(&mut world, 3 * SECOND);
+        forwarded.push(datagrams(&world, &lighthouses, "record") - before);
+    }
+
+    // Other records travel in some of these periods.
+    forwarded.sort_unstable();
+    let median = forwarded[forwarded.len() / 2];
+    assert!(median < 2 * LIGHTHOUSES as u64, "{forwarded:?}");
 }
 
 #[test]
