@@ -60,8 +60,8 @@ impl Company {
         Self::of(world)
     }
 
-    fn without_nats(size: usize) -> Self {
-        let mut world = World::new(63);
+    fn without_nats(size: usize, seed: u64) -> Self {
+        let mut world = World::new(seed);
         world.providers = 64;
         world.homes(&vec![(Kind::Open, 1); size]);
         Self::of(world)
@@ -297,7 +297,7 @@ fn eighty_live_members_connect_by_name_under_churn() {
 fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
     /// The headers of Ethernet, IPv4 and UDP, in bytes.
     const HEADERS: u64 = 42;
-    let mut world = Company::without_nats(80).world;
+    let mut world = Company::without_nats(80, 63).world;
     let sent = |world: &World| -> u64 {
         let activities = world.machines().iter().map(|it| &it.activity);
         activities.map(|it| it.bytes + HEADERS * it.datagrams).sum()
@@ -318,7 +318,7 @@ fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
 fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
     let Company {
         mut world, members, ..
-    } = Company::without_nats(80);
+    } = Company::without_nats(80, 63);
     world.run_for(REBALANCING_TIME).unwrap();
     let node = |machine: usize| world.machines()[machine].node().unwrap();
     let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
@@ -349,7 +349,8 @@ fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
 #[test]
 fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
     const SIZE: usize = 80;
-    let mut company = Company::without_nats(SIZE);
+    // The number of records varies with the seed, from about 230 to 430 per node.
+    let mut company = Company::without_nats(SIZE, 64);
 
     (0..SIZE).for_each(|machine| company.world.kill(machine));
     company.world.processor.cost = Some(SECOND / (30 * SIZE as u32));
