@@ -44,7 +44,7 @@ pub(super) fn open(context: &Context<'_>) -> Vec<Share> {
 /// admits no visitor while there is no node, and ends the shares when it connects to a new node.
 pub(super) fn stop_all(context: &Context<'_>) {
     for share in open(context) {
-        let _ended_later = ask(context, &["stop", &share.id]);
+        let _ended_later = ask(context, &["remove", &share.id]);
     }
 }
 

@@ -327,7 +327,7 @@ fn keep_permanent(ada: &Booted) {
     let member = "setpriv --reuid 65534 --regid hopmesh --clear-groups env \
         XDG_RUNTIME_DIR=/dev/shm/member hopmesh wire";
     ada.shell(&format!(
-        "{member} connect db --netns site && {member} close db && rm -r /dev/shm/member"
+        "{member} connect db --netns site && {member} remove db && rm -r /dev/shm/member"
     ));
     assert_eq!(states(ada), ["up", "up"]);
     assert_eq!(list(ada)["wires"].as_array().map(Vec::len), Some(1));
