@@ -165,8 +165,8 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     );
     assert_eq!(wire(&a, "list")["wires"][0]["addresses"][0], "10.9.0.1/32");
 
-    wire(&b, "close db0");
-    wire(&b, &format!("close {}", wires[1].text("id")));
+    wire(&b, "remove db0");
+    wire(&b, &format!("remove {}", wires[1].text("id")));
     // Without its file, the agent is treated like another user's, so the manager closes its wire.
     let agents = fs::read_dir(b.state_dir().join("hopmesh-wire"))
         .unwrap()
@@ -175,7 +175,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
         .unwrap()
         .path();
     fs::remove_file(agents.join(format!("{}.agent", wires[2].0["pid"]))).unwrap();
-    wire(&b, "close db2");
+    wire(&b, "remove db2");
     until("three are closed", || {
         [links(&client), links(&server)] == [2, 2] && !wires[..3].iter().any(Agent::runs)
     });
@@ -191,7 +191,7 @@ fn wires_are_listed_watched_and_closed_and_end_with_their_namespace() {
     until("the rest ends with the namespace", || {
         links(&server) == 0 && !wires.iter().any(Agent::runs)
     });
-    wire(&a, "close db");
+    wire(&a, "remove db");
     until("the offer is gone", || {
         !db.runs() && wire(&b, "list") == json!({ "wires": [], "services": [], "permanent": [] })
     });
@@ -363,7 +363,7 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
     let first = connect(&b, &client, "db --interface first");
     assert_eq!(devices(), before, "a restarted agent keeps its wire");
     drop(first);
-    wire(&b, "close first");
+    wire(&b, "remove first");
     until("the wire of a killed agent is closed", || {
         links(&client) + links(&server) == 2
     });
@@ -373,7 +373,7 @@ fn a_wire_outlives_the_managers_and_heals_with_its_address() {
         client.must_ping(ip("10.9.0.1"));
         nsm.manager.restart();
         let probe = connect(&b, &client, "db");
-        wire(&b, &format!("close {}", probe.text("id")));
+        wire(&b, &format!("remove {}", probe.text("id")));
         until("the devices are the same", || devices() == before);
     }
     db.kill();
@@ -683,7 +683,7 @@ fn a_chain_cannot_be_skipped_and_fails_closed() {
                 .contains("as a/uid/0")
         );
         for machine in [&b, &a] {
-            wire(machine, &format!("close {service}"));
+            wire(machine, &format!("remove {service}"));
         }
         offer(&a, &server, service);
     }
@@ -797,7 +797,7 @@ mod long {
         until("the agent has an answer", || {
             agent.stderr().contains("retrying") || !agent.stdout().is_empty()
         });
-        wire(&a, &format!("close {}", before.text("id")));
+        wire(&a, &format!("remove {}", before.text("id")));
         wait_until("the agent is ready", 4 * DEADLINE, || {
             agent.stdout().ends_with('\n').then_some(())
         });

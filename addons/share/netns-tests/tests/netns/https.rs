@@ -64,7 +64,7 @@ fn a_browser_needs_the_link_and_loses_its_connections_when_the_link_ends() {
     let download = ana.start(&format!("{ROOT}stream"));
     await_output(&download, "first");
     let start = Instant::now();
-    let _ = (owner.share("stop web").ok(), socket.done(DEADLINE));
+    let _ = (owner.share("remove web").ok(), socket.done(DEADLINE));
     assert_ne!(
         download.done(DEADLINE).code,
         Some(0),

@@ -8,7 +8,7 @@ use netns_tests::{DEADLINE, Done, Echo, Internet, Machine, as_nobody, hopmesh, w
 use rustix::process::Signal;
 use share_netns_tests::{Share, Visitor};
 
-/// Expiry and `stop` must end live connections within this time.
+/// Expiry and `remove` must end live connections within this time.
 const ENDED: Duration = Duration::from_secs(2);
 const WEB: [&str; 3] = ["web", "--port", "8000"];
 
