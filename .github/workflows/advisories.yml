@@ -6,7 +6,7 @@ on:
     - cron: "43 4 * * *"
   workflow_dispatch:
   pull_request:
-    paths: [Cargo.lock, deny.toml, cli/src/web/vendor/package-lock.json]
+    paths: [Cargo.lock, deny.toml, programs/cli/src/web/vendor/package-lock.json]
   workflow_call:
 
 permissions:
@@ -31,4 +31,4 @@ jobs:
         with:
           persist-credentials: false
       - run: npm audit --omit=dev
-        working-directory: cli/src/web/vendor
+        working-directory: programs/cli/src/web/vendor

@@ -14,8 +14,8 @@ done
 cd /run/tree
 cp -a lib/. usr/lib/
 cp usr/share/ufw/iptables/*.rules usr/share/ufw/ufw.conf etc/ufw/
-cp "$0/packaging/firewall/ufw" etc/ufw/applications.d/hopmesh
-cp "$0/packaging/firewall/firewalld.xml" usr/lib/firewalld/services/hopmesh.xml
+cp "$0/xtask/packaging/firewall/ufw" etc/ufw/applications.d/hopmesh
+cp "$0/xtask/packaging/firewall/firewalld.xml" usr/lib/firewalld/services/hopmesh.xml
 echo '<busconfig><listen>unix:path=/run/dbus/system_bus_socket</listen><policy context="default">
 <allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/></policy></busconfig>' >/run/dbus/bus.conf
 mount -t overlay none -o lowerdir=/run/tree/usr:/usr /usr

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::{DEADLINE, Machine, captured_udp, peer, wait_until};
 
-/// First byte of an initiation (wire/PROTOCOL.md).
+/// First byte of an initiation (protocol/wire/PROTOCOL.md).
 const INITIATION: u8 = 0xa1;
 
 /// Pause of the sender between bursts.

@@ -43,24 +43,24 @@ const fn above(name: &'static str, folder: &'static str, may: &'static [&'static
 
 /// All crates of the workspace. Add new crates here first.
 pub(crate) const CRATES: &[Crate] = &[
-    below("hopmesh-wire", "wire", &[]),
-    below("hopmesh-problem", "problem", &["hopmesh-wire"]),
-    below("hopmesh-dht", "dht", &["hopmesh-wire"]),
+    below("hopmesh-wire", "protocol/wire", &[]),
+    below("hopmesh-problem", "protocol/problem", &["hopmesh-wire"]),
+    below("hopmesh-dht", "protocol/dht", &["hopmesh-wire"]),
     below("hopmesh-nat", "nat", &["hopmesh-wire"]),
     below("hopmesh-routing", "routing", &["hopmesh-wire"]),
-    below("hopmesh-registry", "registry", &["hopmesh-wire"]),
-    below("hopmesh-ledger", "ledger", &["hopmesh-wire"]),
+    below("hopmesh-registry", "protocol/registry", &["hopmesh-wire"]),
+    below("hopmesh-ledger", "protocol/ledger", &["hopmesh-wire"]),
     below(
         "hopmesh-migrate",
-        "migrate",
+        "protocol/migrate",
         &["hopmesh-ledger", "hopmesh-wire"],
     ),
     below(
         "hopmesh-policy",
-        "policy",
+        "protocol/policy",
         &["hopmesh-problem", "hopmesh-routing", "hopmesh-wire"],
     ),
-    below("hopmesh-shaper", "shaper", &["hopmesh-wire"]),
+    below("hopmesh-shaper", "protocol/shaper", &["hopmesh-wire"]),
     below(
         "hopmesh-overlay",
         "overlay",
@@ -120,12 +120,12 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     above(
         "hopmesh-api",
-        "api",
+        "programs/api",
         &["hopmesh-platform", "hopmesh-problem"],
     ),
     above(
         "hopmesh-sdk",
-        "api/sdk",
+        "programs/api/sdk",
         &["hopmesh-api", "hopmesh-platform", "hopmesh-wire"],
     ),
     below("hopmesh-hub-engine", "addons/hub/engine", &[]),
@@ -175,7 +175,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-netns-tests",
         ],
     ),
-    above("hopmesh-python", "python", &["hopmesh"]),
+    above("hopmesh-python", "programs/python", &["hopmesh"]),
     above(
         "hopmesh-platform",
         "platform",
@@ -183,7 +183,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     above(
         "hopmesh-cmdline",
-        "api/cmdline",
+        "programs/api/cmdline",
         &[
             "hopmesh-api",
             "hopmesh-config",
@@ -194,7 +194,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     above(
         "hopmesh-daemon",
-        "daemon",
+        "programs/daemon",
         &[
             "hopmesh",
             "hopmesh-api",
@@ -210,7 +210,7 @@ pub(crate) const CRATES: &[Crate] = &[
     ),
     above(
         "hopmesh-cli",
-        "cli",
+        "programs/cli",
         &[
             "hopmesh-api",
             "hopmesh-cmdline",

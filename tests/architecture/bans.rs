@@ -94,10 +94,7 @@ fn wrong_files(known: &Crate, checkout: &Path) -> Vec<String> {
     let own = std::fs::read_to_string(folder.join("clippy.toml")).ok();
     match known.side {
         Side::Below if own.as_deref() != Some(text(&checkout.join(PURE)).as_str()) => {
-            wrong.push(format!(
-                "{}/clippy.toml is no link to ../{PURE}",
-                known.folder
-            ));
+            wrong.push(format!("{}/clippy.toml is no link to {PURE}", known.folder));
         }
         Side::Above if own.is_some() => {
             wrong.push(format!("{}/clippy.toml hides the root's", known.folder))
@@ -263,17 +260,17 @@ fn a_missing_link_and_a_missing_lint_are_noticed() {
     };
     assert_eq!(
         wrong_files(&unlinked, root()),
-        [format!("xtask/clippy.toml is no link to ../{PURE}")]
+        [format!("xtask/clippy.toml is no link to {PURE}")]
     );
     let hidden = Crate {
         name: "hopmesh-api",
-        folder: "wire",
+        folder: "protocol/wire",
         side: Side::Above,
         may: &[],
     };
     assert_eq!(
         wrong_files(&hidden, root()),
-        ["wire/clippy.toml hides the root's"]
+        ["protocol/wire/clippy.toml hides the root's"]
     );
     let manifest = "[package]\nname = 'x'\n".parse().unwrap();
     assert_eq!(
@@ -310,8 +307,9 @@ fn a_lifted_ban_is_noticed_unless_a_test_lifts_it() {
         [3]
     );
     assert!(
-        is_test(Path::new("wire/tests/vectors.rs")) && is_test(Path::new("nat/src/probe/tests.rs"))
+        is_test(Path::new("protocol/wire/tests/vectors.rs"))
+            && is_test(Path::new("nat/src/probe/tests.rs"))
     );
-    assert!(!is_test(Path::new("wire/src/contests.rs")));
+    assert!(!is_test(Path::new("protocol/wire/src/contests.rs")));
     assert!(!is_test(Path::new("tests/sim/src/world.rs")));
 }

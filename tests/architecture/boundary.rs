@@ -1,7 +1,7 @@
 //! Checks that only `platform/` knows an operating system, and that only it contains `unsafe` code.
 //!
 //! Tests and benchmarks are exempt from the first rule. So are the add-ons and their runtime in
-//! `api/sdk`, which are Linux programs for now.
+//! `programs/api/sdk`, which are Linux programs for now.
 
 use crate::arrows::CRATES;
 use crate::bans::is_test;
@@ -12,9 +12,9 @@ use crate::{assert_none, root, sources_below, text};
 /// sources.
 const PORTABLE: [(&str, &str); 4] = [
     ("hopmesh", "src"),
-    ("hopmesh-api", "api/src"),
-    ("hopmesh-cli", "cli"),
-    ("hopmesh-daemon", "daemon"),
+    ("hopmesh-api", "programs/api/src"),
+    ("hopmesh-cli", "programs/cli"),
+    ("hopmesh-daemon", "programs/daemon"),
 ];
 
 /// Packages that make system calls directly, or exist for only one system.

@@ -28,7 +28,7 @@ fn code(line: &str) -> Option<String> {
 
 /// The codes of an enum in the crate `problem`, in their order.
 fn codes(file: &str, name: &str) -> Vec<String> {
-    let source = text(&root().join("problem/src").join(file));
+    let source = text(&root().join("protocol/problem/src").join(file));
     let start = format!("pub enum {name} {{");
     let lines = source.lines().skip_while(|line| *line != start);
     lines

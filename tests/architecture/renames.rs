@@ -4,7 +4,7 @@
 use crate::{assert_none, root, sources_below, text};
 
 /// The folders of all programs that users run.
-const FOLDERS: [&str; 6] = ["addons", "api", "cli", "daemon", "platform", "src"];
+const FOLDERS: [&str; 4] = ["addons", "platform", "programs", "src"];
 const ALLOWED: [&str; 2] = [
     "platform/src/unix/durable.rs",
     "platform/src/windows/durable.rs",

@@ -74,7 +74,7 @@ fn frozen_samples_are_unchanged() {
 /// `documented_examples_match_the_code` compares the document with the code.
 #[test]
 fn the_protocol_keeps_the_frozen_test_vectors() {
-    let document = text(&root().join("wire/PROTOCOL.md"));
+    let document = text(&root().join("protocol/wire/PROTOCOL.md"));
     let vectors = ["3b3775b", "34f3ec42", "501e15c3"]
         .map(|commit| text(&root().join(PARENT).join(commit).join("vectors.md")))
         .concat();
@@ -95,7 +95,9 @@ fn the_protocol_keeps_the_frozen_test_vectors() {
     };
     let is_missing = |row: &&str| !is_former(row) && !examples.lines().any(|line| line == *row);
     let explain = |row| {
-        format!("older nodes depend on this example, so wire/PROTOCOL.md must keep it: {row}")
+        format!(
+            "older nodes depend on this example, so protocol/wire/PROTOCOL.md must keep it: {row}"
+        )
     };
     assert_none(
         &vectors

@@ -2,7 +2,7 @@
 //! system.
 //!
 //! `stage` creates the tree of installed files, and `control` writes the metadata for dpkg. The
-//! maintainer scripts are in `packaging/deb`. They must never start a node, open a port or join a
+//! maintainer scripts are in `xtask/packaging/deb`. They must never start a node, open a port or join a
 //! network.
 
 mod add_on;
@@ -22,7 +22,7 @@ use add_on::{ADD_ONS, NODE, Package};
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The folder of the JavaScript libraries that `hopmesh` embeds, with their lock file and their
 /// licences.
-pub(crate) const VENDOR: &str = "cli/src/web/vendor";
+pub(crate) const VENDOR: &str = "programs/cli/src/web/vendor";
 
 /// The inputs and outputs of a build.
 #[derive(Clone)]
@@ -182,10 +182,10 @@ impl Build {
         self.package.programs.iter().map(paths).collect()
     }
 
-    /// Reads a file in `packaging/deb`, and fills in the name, version, units and dependencies of
+    /// Reads a file in `xtask/packaging/deb`, and fills in the name, version, units and dependencies of
     /// the package.
     pub(crate) fn template(&self, file: &str) -> Result<String, Failure> {
-        let path = checkout().join("packaging/deb").join(file);
+        let path = checkout().join("xtask/packaging/deb").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
         let Package {
             name,
@@ -218,11 +218,11 @@ impl Build {
         let text = text
             .replace(
                 "@END_PROGRAMS@\n",
-                include_str!("../../packaging/deb/end_programs"),
+                include_str!("../packaging/deb/end_programs"),
             )
             .replace(
                 "@KEEP_STATE@\n",
-                include_str!("../../packaging/deb/keep_state"),
+                include_str!("../packaging/deb/keep_state"),
             )
             .replace("@PROGRAMS@", &programs.join(" "))
             .replace("@COMMANDS@", &commands.join(" "))

@@ -220,7 +220,7 @@ fn the_copyright_file_has_the_licences_of_the_console() {
     let package = package();
     let copyright = fs::read_to_string(tree(&package).join("usr/share/doc/hopmesh/copyright"))
         .expect("the file exists");
-    let licences = include_str!("../../cli/src/web/vendor/LICENSES.txt");
+    let licences = include_str!("../../programs/cli/src/web/vendor/LICENSES.txt");
     let is_notice = |line: &&str| {
         ["==>", "Copyright", "Permission"]
             .iter()

@@ -158,7 +158,7 @@ impl Folder {
             .env("APT_CONFIG", self.0.join("apt.conf"));
         shell.env(
             "NEW_KEY",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/test-key.sh"),
+            concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/test-key.sh"),
         );
         shell
             .env("XTASK", env!("CARGO_BIN_EXE_xtask"))

@@ -5,6 +5,6 @@ AddOn {
     // Pebble is an ACME server for tests. The package `certbot` would also start a timer.
     packages: Packages { installed: &["pebble", "python3-certbot"], downloaded: &[] },
     tools: &[],
-    sources: &["dht/", "nat/src/"],
+    sources: &["protocol/dht/", "nat/src/"],
     benchmark: Benchmark { name: "share", crates: &["hopmesh-share"] },
 }

@@ -1,5 +1,5 @@
 //! The public directory: owners list shares under topics, and `hopmesh find` reads them. See
-//! `dht/README.md`.
+//! `protocol/dht/README.md`.
 //!
 //! Must never: list a share without `--public`, or publish an invite to a private network.
 

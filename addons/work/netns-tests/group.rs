@@ -29,8 +29,8 @@ AddOn {
     sources: &[
         "addons/hub/",
         "addons/nsm/",
-        "daemon/src/vwires/",
-        "policy/src/replicas",
+        "programs/daemon/src/vwires/",
+        "protocol/policy/src/replicas",
         "src/dns/view",
         "src/driver/guest_leases",
         "src/driver/reservations",

@@ -14,8 +14,8 @@ use serde_json::Value;
 const PAGE: &str = include_str!("../../../docs/reference/api.md");
 /// Generates Python modules in the folder `$2` from our proto files, with the interpreter `$1`, in
 /// the checkout `$0`.
-const GENERATE: &str = r#"cd "$0" && exec "$1" -m grpc_tools.protoc -I api/proto --python_out="$2" --grpc_python_out="$2" \
-    api/proto/hopmesh/v1/*.proto"#;
+const GENERATE: &str = r#"cd "$0" && exec "$1" -m grpc_tools.protoc -I programs/api/proto --python_out="$2" --grpc_python_out="$2" \
+    programs/api/proto/hopmesh/v1/*.proto"#;
 /// The lifetime of leases: long enough that a busy machine sees them before they end.
 const LEASE: Duration = Duration::from_secs(10);
 

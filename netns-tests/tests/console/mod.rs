@@ -17,7 +17,7 @@ use share_netns_tests::Share;
 
 /// Maximum duration of a script. Each of its steps has a deadline of its own.
 const SCRIPT_DEADLINE: Duration = Duration::from_secs(800);
-const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/src/web");
+const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs/cli/src/web");
 
 #[test]
 fn an_admin_does_the_main_tasks_with_the_keyboard_alone() {
@@ -281,7 +281,7 @@ fn the_committed_libraries_are_those_of_the_lock_file() {
             fs::read(vendor.join(output)).unwrap() == fs::read(folder.join(output)).unwrap();
         assert!(
             is_same,
-            "{output} is out of date: run `{build}` in cli/src/web/vendor"
+            "{output} is out of date: run `{build}` in programs/cli/src/web/vendor"
         );
     }
     fs::remove_dir_all(&folder).unwrap();

@@ -47,7 +47,7 @@ await hideActionsFromMember();
 await finish();
 
 async function useFeatures() {
-  const policy = readFileSync(new URL("../../../cli/src/web/assets/examples/company.toml", import.meta.url));
+  const policy = readFileSync(new URL("../../../programs/cli/src/web/assets/examples/company.toml", import.meta.url));
   const resources = `\n[[allow]]\nfrom = ["tag:it"]\nto = ["topic:#", "wire:*", "offer:*"]\n`;
   hopmesh("nas", "publish media --port 8096");
   hopmesh("nas", "publish postgres --port 5432");

@@ -5,7 +5,7 @@ mod long {
 
     use crate::home::{Home, await_output, invite};
 
-    const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/container");
+    const MANIFESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../xtask/packaging/container");
     const PROGRAMS: [&str; 7] = [
         "etcd",
         "kube-apiserver",

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::release::{DIST, found_with_service};
 
 /// The folder of the Compose file and the manifest.
-const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/container");
+const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../xtask/packaging/container");
 /// Maximum size of the compressed image of one architecture, in bytes. This only prevents growth:
 /// the image misses its target of 15 MB, for the reasons in `docs/internals/decisions.md`.
 const SIZE_MAX: u64 = 18_800_000;

@@ -38,8 +38,8 @@ fn install(machine: &Machine, others: &[&str]) -> (String, String) {
         .args(["-m", "pip", "install"])
         .args(wheels)
         .args(others));
-    let readme =
-        fs::read_to_string(format!("{CHECKOUT}/python/README.md")).expect("the README exists");
+    let readme = fs::read_to_string(format!("{CHECKOUT}/programs/python/README.md"))
+        .expect("the README exists");
     let example = readme
         .split("```")
         .find_map(|part| part.strip_prefix("python\n"))
@@ -107,7 +107,7 @@ fn the_package_passes_its_tests_and_has_correct_types() {
     let lab = Lab::new();
     let machine = lab.machine("program");
     let (folder, python) = install(&machine, &[MYPY]);
-    let tests = format!("{CHECKOUT}/python/tests");
+    let tests = format!("{CHECKOUT}/programs/python/tests");
     for arguments in [
         &["mypy", "--strict", "--package", "hopmesh"][..],
         &["mypy", "--strict", "example.py", &tests],

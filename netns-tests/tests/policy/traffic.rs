@@ -540,7 +540,7 @@ fn a_program_follows_the_grants_of_a_machine() {
         a.state_dir().join("control.sock"),
     ]
     .map(|it| it.display().to_string());
-    let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/proto");
+    let protos = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs/api/proto");
     let watch = |machine| {
         a.start(&[
             &python,

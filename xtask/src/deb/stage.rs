@@ -40,10 +40,13 @@ const FILES: &[(&str, &str)] = &[
         "usr/share/polkit-1/rules.d/50-hopmesh.rules",
     ),
     (
-        "packaging/firewall/firewalld.xml",
+        "xtask/packaging/firewall/firewalld.xml",
         "usr/lib/firewalld/services/hopmesh.xml",
     ),
-    ("packaging/firewall/ufw", "etc/ufw/applications.d/hopmesh"),
+    (
+        "xtask/packaging/firewall/ufw",
+        "etc/ufw/applications.d/hopmesh",
+    ),
     (
         "config/example.toml",
         "usr/share/doc/hopmesh/examples/example.toml",
@@ -58,10 +61,10 @@ const NODE_PAGES: [&str; 11] = [
     "SECURITY.md",
     "config/example.toml",
     "docs",
-    "ledger/README.md",
-    "packaging/container",
-    "wire/PROTOCOL.md",
-    "wire/models/README.md",
+    "protocol/ledger/README.md",
+    "xtask/packaging/container",
+    "protocol/wire/PROTOCOL.md",
+    "protocol/wire/models/README.md",
 ];
 /// The folder for the pages of all packages. They keep their paths of the repository, so that their
 /// links work.
@@ -137,7 +140,7 @@ fn node_files(build: &Build) -> Result<(), Failure> {
             script.ok_or_else(|| Failure::Failed(format!("no completions for {shell}")))?;
         put(build, to, script.as_bytes())?;
     }
-    copy(build, "packaging/hopmeshd.8", DAEMON_MANUAL)?;
+    copy(build, "xtask/packaging/hopmeshd.8", DAEMON_MANUAL)?;
     compress(&build.tree.join(DAEMON_MANUAL))?;
     manual(build, [build.command(&build.binary)], "man")
 }

@@ -15,7 +15,7 @@ use crate::setup::tools;
 
 const NAME: &str = "localhost/hopmesh";
 /// The `config` object of each image.
-const SETTINGS: &str = include_str!("../../../packaging/container/config.json");
+const SETTINGS: &str = include_str!("../../packaging/container/config.json");
 /// The Debian release that provides `nft`.
 const RELEASE: &str = "bookworm";
 /// The same release in the format of os-release(5).

@@ -23,7 +23,7 @@ const STRIP: &str = "-C strip=symbols";
 const MUSL_OF_ZIG: &str = "-C link-self-contained=no";
 /// zig has no frameworks of Apple. These text stubs name the symbols that our libraries import from
 /// them, for the system's root certificates and time zone. If the linker misses one, add it there.
-const APPLE_FRAMEWORKS: &str = "-L framework=packaging/macos";
+const APPLE_FRAMEWORKS: &str = "-L framework=xtask/packaging/macos";
 /// Packs the folder `$0` into the reproducible archive `$1`, whose files have the time `$2`.
 const ZIP: &str = r#"export TZ=UTC LC_ALL=C; touch --date="@$2" "$0"/*; zip -qX "$1" "$0"/*"#;
 
@@ -165,7 +165,9 @@ impl<'a> Release<'a> {
         self.sbom.add_crates("host-tuple", &["hopmesh-python"])?;
         // pyproject.toml includes this file.
         write(
-            &checkout().join("python/hopmesh").join(licences::FILE),
+            &checkout()
+                .join("programs/python/hopmesh")
+                .join(licences::FILE),
             &licences::collect("host-tuple", &["hopmesh-python"])?,
         )?;
         let mut build = tools::command("maturin");
@@ -178,7 +180,7 @@ impl<'a> Release<'a> {
             "--compatibility=manylinux2014",
         ]);
         build
-            .args(["--manifest-path=python/Cargo.toml", "--out"])
+            .args(["--manifest-path=programs/python/Cargo.toml", "--out"])
             .arg(self.dist);
         run(build
             .env("SOURCE_DATE_EPOCH", &self.unix_s)

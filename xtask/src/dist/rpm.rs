@@ -7,7 +7,7 @@ use super::{Architecture, write};
 use crate::deb::{Build, VERSION};
 use crate::process::{Failure, run};
 
-const SPEC: &str = include_str!("../../../packaging/rpm/hopmesh.spec");
+const SPEC: &str = include_str!("../../packaging/rpm/hopmesh.spec");
 
 /// Packs the staged tree of `build` into a file in `dist`.
 pub(super) fn pack(build: &Build, architecture: &Architecture, dist: &Path) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use crate::process::{Failure, cargo, checkout, run};
 use crate::setup::tools;
 
 /// The libraries that the compilers add, which are in no lock file.
-const RUNTIME: &str = include_str!("../../../packaging/runtime.cdx.json");
+const RUNTIME: &str = include_str!("../../packaging/runtime.cdx.json");
 const CATALOGERS: &str =
     "rust-cargo-lock-cataloger,javascript-lock-cataloger,dpkg-db-cataloger,sbom-cataloger";
 

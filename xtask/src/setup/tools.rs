@@ -60,7 +60,7 @@ pub(crate) const PYTHON: Tool = Tool {
     },
 };
 
-/// Compiles C and links for other systems. `packaging/runtime.cdx.json` names the version of its
+/// Compiles C and links for other systems. `xtask/packaging/runtime.cdx.json` names the version of its
 /// musl.
 pub(crate) const ZIG: Tool = Tool {
     name: "python-zig",

@@ -8,7 +8,7 @@ use crate::setup::packages::Packages;
 use crate::setup::tools::{Source, Tool};
 
 /// The API's definition, its clients and its server.
-const API: [&str; 2] = ["api/", "daemon/src/grpc/"];
+const API: [&str; 2] = ["programs/api/", "programs/daemon/src/grpc/"];
 
 /// An add-on. Its tests are those of its crates.
 pub(crate) struct AddOn {
@@ -97,7 +97,7 @@ mod tests {
         for path in [
             "addons/hub/src/lib.rs",
             "addons/hub/netns-tests/tests/netns/home.rs",
-            "api/proto/a.proto",
+            "programs/api/proto/a.proto",
         ] {
             assert!(hub.depends_on(path), "{path}");
         }

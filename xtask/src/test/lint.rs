@@ -93,7 +93,11 @@ mod tests {
 
     #[test]
     fn only_the_book_and_the_records_are_left_out() {
-        for path in ["wire/src/lib.rs", "wire/PROTOCOL.md", "clippy.toml"] {
+        for path in [
+            "protocol/wire/src/lib.rs",
+            "protocol/wire/PROTOCOL.md",
+            "clippy.toml",
+        ] {
             assert!(is_input(path), "{path}");
         }
         for path in ["docs/guide/dns.md", "addons/hub/netns-tests/tested", RECORD] {

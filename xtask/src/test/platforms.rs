@@ -37,7 +37,7 @@ fn dist() -> Result<Command, Failure> {
     // The tests install its wheel.
     tools::PYTHON.provide()?;
     let key = target_directory()?.join("test-key.asc");
-    process::run(Command::new(checkout().join("packaging/test-key.sh")).arg(&key))?;
+    process::run(Command::new(checkout().join("xtask/packaging/test-key.sh")).arg(&key))?;
     let profile = std::env::var("HOPMESH_DIST_PROFILE").unwrap_or_else(|_| "release".into());
     let mut build = cargo(["xtask", "dist", "--profile", &profile, "--key"]);
     build.arg(key);

@@ -58,7 +58,9 @@ fn manifests(root: &Path, files: &[PathBuf]) -> BTreeSet<PathBuf> {
             .find(|manifest| manifest.exists())
     };
     // Its tests are in Python, and belong to the group `platforms`.
-    let files = files.iter().filter(|file| !file.starts_with("python"));
+    let files = files
+        .iter()
+        .filter(|file| !file.starts_with("programs/python"));
     files.filter(is_source).filter_map(manifest).collect()
 }
 

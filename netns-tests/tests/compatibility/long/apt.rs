@@ -116,7 +116,7 @@ fn signed_release(machine: &Machine) -> PathBuf {
     for package in package::all().iter().map(|name| build(name)) {
         fs::copy(&package, release.join(package.file_name().unwrap())).unwrap();
     }
-    let sign = r#""$1/packaging/test-key.sh" key; "$2" sign --key key release"#;
+    let sign = r#""$1/xtask/packaging/test-key.sh" key; "$2" sign --key key release"#;
     shell(
         machine,
         sign,

@@ -22,7 +22,7 @@ use crate::process::effective_uid;
 use crate::ssh::client_configuration;
 
 const FOLDER: &str = "/etc/ssh/ssh_config.d";
-/// The first line of both files. `packaging/deb/prerm` also looks for it.
+/// The first line of both files. `xtask/packaging/deb/prerm` also looks for it.
 const MARK: &str =
     "# Written by Hopmesh, while the access policy grants this machine an SSH login.";
 

@@ -6,7 +6,7 @@ use crate::corpus::Seed;
 
 /// The paths of all methods, sorted.
 static METHODS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let generated = include_str!("../../../../api/src/generated/hopmesh.v1.rs");
+    let generated = include_str!("../../../../programs/api/src/generated/hopmesh.v1.rs");
     let texts = generated.split('"');
     let mut paths: Vec<&str> = texts.filter(|it| it.starts_with("/hopmesh.v1.")).collect();
     paths.sort_unstable();

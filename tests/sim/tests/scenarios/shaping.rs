@@ -1,4 +1,4 @@
-//! Shaping and the choice of paths between whole nodes. `shaper/tests/links` tests the congestion
+//! Shaping and the choice of paths between whole nodes. `protocol/shaper/tests/links` tests the congestion
 //! control.
 
 use super::*;
