@@ -1,4 +1,4 @@
-//! What a machine knows from before the ledger. The crate `migrate` makes it from the state of
+//! A machine's facts from before the ledger. The crate `migrate` derives them from the state of
 //! version 0.1 or 0.2.
 
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl Legacy {
     }
 }
 
-/// What has become of an invite before the ledger.
+/// The uses and the end of an invite from before the ledger.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct LegacyInvite {
     /// The machines that admins have admitted with it.

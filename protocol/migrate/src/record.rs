@@ -52,7 +52,7 @@ impl Signatures {
     }
 }
 
-/// What a record says.
+/// The content of a record.
 #[expect(clippy::large_enum_variant, reason = "most records are statements")]
 pub(crate) enum Content {
     Statement(Statement),

@@ -1,8 +1,8 @@
 //! Datagrams of shaped traffic, and the reports that answer them.
 //!
 //! The counter has four bytes here, and the [`ShapedHeader`] takes the six bytes that this leaves.
-//! So shaping does not change the MTU. The first byte is that of data, so hops of earlier revisions
-//! forward these datagrams.
+//! So shaping does not change the MTU. The first byte is that of data, so a hop forwards these
+//! datagrams like any others.
 
 use super::{HEADER_LENGTH, OVERHEAD, Sealed, kind, u32_at};
 

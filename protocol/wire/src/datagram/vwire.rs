@@ -1,5 +1,5 @@
 //! The header of a virtual wire's datagrams. It uses bytes that are zero in the header of data, so
-//! a wire has the same MTU as the mesh, and hops of earlier revisions forward it.
+//! a wire has the same MTU as the mesh, and a hop forwards it like any other datagram.
 
 use super::{Fragment, HEADER_LENGTH, OVERHEAD, Sealed, kind, u32_at};
 
