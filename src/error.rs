@@ -5,7 +5,7 @@ mod remedy;
 use std::error::Error;
 use std::fmt;
 
-use overlay::CommandError;
+use node::CommandError;
 use policy::dns::DnsError;
 use wire::user::UserRefusal;
 

@@ -56,7 +56,7 @@ pub fn stun(bytes: &[u8]) -> bool {
 
 /// Runs `measure` with the loopback port of a DNS server for this zone. Returns the server's
 /// counters.
-pub fn with_dns_server(zone: overlay::Zone, measure: impl FnOnce(u16)) -> crate::dns::Counters {
+pub fn with_dns_server(zone: node::Zone, measure: impl FnOnce(u16)) -> crate::dns::Counters {
     let ipv4 = RANGES.0.parse().expect("the range is valid");
     let ipv6 = RANGES.1.parse().expect("the range is valid");
     let domain = Domain::new(&zone.network, "internal", ipv4, ipv6).expect("the domain is valid");

@@ -1,106 +1,298 @@
-//! Sessions, handshakes and enrolment, and the [`Node`], which combines `nat`, `routing` and
-//! `registry`.
+//! Peering: sessions with other nodes, and the paths to them.
 //!
-//! A node has two halves. The slow path is [`Node`], one state machine that makes every decision.
-//! The fast path is [`fastpath`], pure functions over the [`Tables`] that the Node publishes.
-//! Neither may use a clock, a socket or a file: bytes, time and a seed go in; bytes and deadlines
-//! come out.
+//! ```text
+//! datagrams, messages of peers, packets without a session, addresses of this machine ─▶ handle_*
+//! deadline, then handle_timeout until it returns false                               ─▶ Peering
+//! Transport::poll_output ─▶ datagrams to send, connected and lost peers, actions for the host
+//! ```
+//!
+//! Each component has private state, and its signatures name the other components that it borrows.
+//! They share only the `transport`: the table of peers, the table of circuits and the queue of
+//! outputs. `router` passes the results of one component to the next, and `timers` runs
+//! their deadlines in the order of `steps`.
+//!
+//! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there
+//!   is one.
+//! * Paths: `circuit` leads over other nodes, `punching` replaces circuits with direct paths, and
+//!   `stream` uses TCP where UDP is blocked. `path_mtu` measures their MTU, `keepalive` how long
+//!   our NAT keeps mappings, and `ping` answers the user. `shaping` decides which packets the
+//!   workers shape.
+//! * `calls` meets peers and joiners through the DHT, when no member can introduce them.
+//! * This node's own addresses: `reachability`.
+//! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises
+//!   our links, and `endpoints` our DNS names and URLs. `older_peers` avoids nodes that cannot read
+//!   our credential.
+//! * The public functions: `commands` and `vwires`.
+//!
+//! Peering must not call the Node's other components: [`Context`] contains everything that it reads
+//! from them, and [`PeeringOutput`] lists its effects.
 
-mod absence;
-mod address_record_limiter;
-mod answer;
-mod app_record;
-mod call;
-mod drops;
-pub mod fastpath;
-mod forwarding;
-mod guest;
-mod halves;
-mod handshake_limiter;
-mod identity;
-mod joiner;
+mod calls;
+mod circuit;
+mod connections;
+mod discovery;
+pub mod endpoints;
+mod handshake;
+mod indices;
+mod io;
+mod keepalive;
 pub mod limits;
-pub mod log;
-mod mac1_keys;
-mod members;
-mod node;
-mod noise;
-pub mod open;
+mod link_state;
+pub mod path_mtu;
 mod peer;
 mod peers;
-mod random;
-mod replay;
-mod runs;
+mod ping;
+mod punching;
+mod reachability;
+mod roster;
+mod router;
 mod secrecy;
-mod secrets;
 mod sent;
-mod service;
-pub mod session;
-pub mod state;
+mod session;
+mod shaping;
+mod staging;
+mod steps;
+mod stream;
 mod stream_address;
-mod tables;
-mod traffic_alarm;
-mod vwire;
-pub mod x509;
+mod timers;
+mod transport;
 
-pub use app_record::{AppRecord, AppRecords, OwnAppRecord};
-pub use drops::{DropReason, Drops};
-pub use guest::{Guest, GuestRequest, HostedGuest, HostedGuests};
-pub use identity::Identity;
-pub use joiner::{
-    JoinError, JoinOutput, Joiner, LoginMethod, LoginPrompt, RendezvousParams, RendezvousStep,
-};
-pub use ledger::Sso;
-pub use members::{found, found_open};
-pub use nat::{
-    Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX, stun,
-};
-pub use node::{
-    AccessCommands, AccessQueries, BroadcastCommands, BroadcastQueries, CertificatesCommands,
-    CertificatesQueries, ClockCommands, ClockQueries, DirectoryCommands, DirectoryQueries,
-    NamingCommands, NamingQueries, PeeringCommands, PeeringQueries, PresenceCommands,
-    PresenceQueries, StatusQueries,
-};
-pub use node::{
-    Action, Dependants, Dismissal, GuestRevocation, MachineDetails, MachineView, Presence,
-    RoleChange,
-};
-pub use node::{
-    AdmissionView, AnchorView, AppRecordError, Carriers, CommandError, Consent, DhtEvent,
-    DhtRequest, DhtState, DhtView, DialStreams, Event, ExitChoice, ExitParams, ExitState, ExitView,
-    Exposure, Fenced, HeldView, HopParams, HostAddresses, HostNetworks, HostRoutes, InviteRequest,
-    InviteState, InviteView, Ipv6View, MachinePolicy, MeshNode, MeshView, NameReservation,
-    NameStatus, Netcheck, Node, Observed, Output, Params, PathView, PeerView, PolicyView,
-    PortMappingView, PublishError, Reach, RegoRequest, RouteRefusal, RouteState, RouteView,
-    RouterView, Selected, ShapingParams, ShapingState, ShapingView, View, WaitReason, WhoIs, Why,
-    WhyAttempt, add_service, describe_nat,
-};
-pub use node::{Certificate, CertificateError, SavedCertificates};
-pub use node::{
-    CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
-    UserQueries, UserView,
-};
-pub use node::{
-    LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Renewal, Tokens,
-    VerifiedToken,
-};
-pub use peer::PeerState;
-pub use registry::claim::OwnershipBasis;
-pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;
-pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
-pub use registry::zone_change::{ZoneChange, changes};
-pub use registry::{Sequence, ZoneGuest};
-pub use replay::{ReplayWindow, WINDOW};
-pub use routing::range::{RangeError, choose_ipv4_range, choose_large_ipv4_range};
-pub use secrets::Secrets;
-pub use sent::{Counter, Handshakes, TrafficStats};
-pub use service::PublishedService;
+pub use circuit::relay::HopParams;
+pub use dht::session::{Event as DhtEvent, Request as DhtRequest, State as DhtState};
+pub use discovery::Carriers;
+#[cfg(test)]
+pub use discovery::Received;
+pub use io::Io;
+pub use shaping::{ShapingParams, ShapingState, ShapingView};
+
+pub use calls::meetings::LastMeeting;
+pub use discovery::has_helper;
+pub use handshake::initiator::handle_cookie_reply;
+pub use peer::Peer;
+pub use peers::Peers;
+pub use roster::is_always_peer;
+pub use sent::Counter;
+pub use sent::Handshakes;
+pub use sent::TrafficStats;
+pub use steps::wake_connected;
+pub use stream::DialStreams;
+pub use stream::is_cut_off;
 pub use stream_address::StreamAddress;
-pub use tables::{
-    ByFamily, PeerRow, PeerShared, Port, Routes, ServicePolicy, ShapingFigures, Tables,
-};
-pub use vwire::{VwireEnd, VwirePath};
-pub use wire::service::Sharing;
-pub use wire::service::{
-    HealthCheck, HealthCheckError, Host, HttpPath, Target, TargetError, machine_address,
-};
+pub use transport::Transport;
+
+use calls::Calls;
+use circuit::Circuits;
+use circuit::relay::Relay;
+use connections::ConnectionManager;
+use directory::Directory;
+use discovery::Discovery;
+use discovery::discovered::DiscoveredPeers;
+pub use endpoints::owners;
+pub use endpoints::published_by;
+use fastpath::{DropReason, Vwires};
+use handshake::initiator::Initiator;
+use handshake::responder::Responder;
+use keepalive::Keepalive;
+use keys::{Identity, Random, Secrets};
+use link_state::LinkStates;
+use membership::{Members, Membership};
+use nat::Remote;
+use path_mtu::InterfaceMtu;
+use ping::Pings;
+use punching::Puncher;
+use reachability::Reachability;
+pub use reachability::prober::Prober;
+pub use roster::Roster;
+use session::SessionTable;
+use staging::Staging;
+use std::net::SocketAddr;
+use std::time::Duration;
+use steps::Step;
+use stream::Streams;
+use wire::handshake::{HandshakeRefusal, Suite};
+use wire::record::LinkState;
+use wire::{Candidate, Chain, NodeId, Revisions};
+
+/// The keys and settings with which peering starts.
+pub struct Params<'a> {
+    /// The keys of this node.
+    pub identity: &'a Identity,
+    /// The network secrets.
+    pub secrets: &'a Secrets,
+    /// Age at which a session is replaced.
+    pub rekey_after: Duration,
+    /// Ciphers that are fast on this machine, best first.
+    pub suites: &'a [Suite],
+    /// Protocol revisions that the node speaks.
+    pub revisions: Revisions,
+    /// Settings for relaying circuits of other members.
+    pub hop: HopParams,
+    /// When to dial peers over TCP.
+    pub streams: DialStreams,
+    /// Largest MTU that the interface may get, in bytes.
+    pub mtu_max: u16,
+    /// UDP port of [`nat::SocketId::TEST`].
+    pub test_port: u16,
+    /// 32 bytes of entropy.
+    pub seed: &'a [u8; 32],
+}
+
+/// The facts about routes and services that peering reads.
+pub trait Routing {
+    /// Whether a datagram to this address would travel through the mesh.
+    fn is_inside(&self, address: SocketAddr, members: &Members) -> bool;
+    /// The exits among which this machine chooses.
+    fn exit_candidates(&self, members: &Members) -> Vec<NodeId>;
+    /// Whether this machine may use a node as its exit.
+    fn needs_exit(&self, node: &NodeId) -> bool;
+    /// Whether this machine publishes a service.
+    fn has_services(&self) -> bool;
+}
+
+/// The components. The Node passes an input that concerns only one of them to that one directly.
+pub struct Peering {
+    pub roster: Roster,
+    pub responder: Responder,
+    pub initiator: Initiator,
+    pub sessions: SessionTable,
+    pub staging: Staging,
+    pub relay: Relay,
+    pub link_states: LinkStates,
+    pub streams: Streams,
+    pub discovery: Discovery,
+    pub connections: ConnectionManager,
+    pub vwires: Vwires,
+    pub pings: Pings,
+    pub prober: Prober,
+    pub shaping: ShapingParams,
+    pub calls: Calls,
+    circuits: Circuits,
+    keepalive: Keepalive,
+    puncher: Puncher,
+    mtu: InterfaceMtu,
+    discovered: DiscoveredPeers,
+    /// The DNS names and URLs of this node; `None` until the caller has set them.
+    pub own_endpoints: Option<Vec<wire::Endpoint>>,
+    /// The rest of the current round, the next step last.
+    steps: Vec<Step>,
+}
+
+/// The Node's state that a component of peering may read, and the two things that it may change:
+/// the transport and the random generator. It contains no component of peering.
+pub struct Context<'a> {
+    /// The id of this node.
+    pub own: NodeId,
+    /// The keys of this node.
+    pub identity: &'a Identity,
+    /// Credentials, invites and network secrets.
+    pub membership: &'a Membership,
+    /// The members of `membership`.
+    pub members: &'a Members,
+    /// Records and neighbours.
+    pub directory: &'a Directory,
+    /// Exits, and the networks that this machine is attached to.
+    pub routing: &'a dyn Routing,
+    /// The network time, in seconds since 1970.
+    pub network_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub system_s: u64,
+    /// For keys, tokens and jitter.
+    pub random: &'a mut Random,
+    /// Peers, circuits and outputs.
+    pub transport: &'a mut Transport,
+}
+
+impl<'a> Context<'a> {
+    fn secrets(&self) -> &'a Secrets {
+        &self.members.network.secrets
+    }
+
+    /// The secret for the beacon or the ask with this number. While no peer answers, we may have
+    /// missed more secrets than they keep.
+    fn secret_for_search(&self, attempt: usize) -> &wire::NetworkSecret {
+        let permanent = self.secrets().permanent_for(attempt);
+        let permanent = permanent.filter(|_| self.transport.peers.is_alone());
+        permanent.unwrap_or(self.secrets().current())
+    }
+
+    /// Whether a datagram to this address would travel through the mesh that it is supposed to
+    /// carry.
+    fn is_inside(&self, address: SocketAddr) -> bool {
+        self.routing.is_inside(address, self.members)
+    }
+
+    /// The addresses that a node advertises in its member record.
+    fn announced_candidates(&self, node: &NodeId) -> Vec<Candidate> {
+        match self.transport.peers.get(node) {
+            Some(peer) => peer.paths.candidates.announced().to_vec(),
+            None => self
+                .members
+                .recorded_candidates(node, self.directory.registry()),
+        }
+    }
+
+    /// Sends a ping to a peer, over its primary path unless `to` is given.
+    fn ping(&mut self, node: &NodeId, token: u64, to: Option<Remote>) {
+        self.transport
+            .send(node, &self.directory.ping_to(node, token), to);
+    }
+}
+
+/// One action. Actions must be carried out in order, before the next input.
+pub enum PeeringOutput {
+    /// Pass this action to the environment of the Node.
+    External(Io),
+    /// Count a dropped datagram, message or packet.
+    Dropped(DropReason),
+    /// The workers' tables have changed.
+    TablesChanged,
+    /// Peers were added or removed, so the workers' routes have changed.
+    PeersChanged,
+    /// Establish a session with a member that may not be a peer yet.
+    NeedSession(NodeId),
+    /// Ask for the addresses and links of a peer, after this many unanswered initiations.
+    Locate { node: NodeId, attempt: u32 },
+    /// Give the workers new tables before the next action.
+    PublishTables,
+    /// Let a worker try this packet again. It had outdated tables, or the peer's exit budget was
+    /// used up.
+    Retry { node: NodeId, packet: Vec<u8> },
+    /// A node with this verified credential was refused.
+    RefusedCredential(Box<Chain>),
+    /// A revoked admin gets a session, only so that we can read its log.
+    Hearing(NodeId),
+    /// A node has become a peer.
+    Added(NodeId),
+    /// A node is no longer a peer.
+    Removed(NodeId),
+    /// There is a new session with a peer.
+    Established {
+        node: NodeId,
+        /// Its path, unless the session replaces another one on the same path.
+        path: Option<Remote>,
+        /// Whether the peer was not connected before.
+        is_new: bool,
+    },
+    /// The workers can use the new session with this peer, so further messages may follow.
+    Ready(NodeId),
+    /// The primary path of a peer has changed.
+    Moved(NodeId, Remote),
+    /// A peer does not answer on its path.
+    Suspect(NodeId),
+    /// A peer no longer answers.
+    Lost(NodeId),
+    /// The session with a peer was closed.
+    Disconnected(NodeId),
+    /// A peer refuses sessions with us.
+    RefusedBy(NodeId, HandshakeRefusal),
+    /// A handshake has shown this credential.
+    Credential(Box<Chain>),
+    /// Another machine is running with our keys.
+    Duplicate,
+    /// The addresses that we advertise have changed.
+    AddressesChanged,
+    /// Publish our links.
+    LinkState(LinkState),
+    /// IPv6 was switched on or off on another node.
+    Ipv6Changed,
+}

@@ -1,19 +1,27 @@
 //! One peer: its sessions, handshakes, paths and staged packets.
 
+pub(crate) mod absence;
+pub(crate) mod runs;
+pub(crate) mod secrecy;
 mod sessions;
 
-use crate::absence::Absence;
+use crate::calls::meetings::LastMeeting;
+use crate::circuit::search::CircuitSearch;
+use crate::connections::KeepReason;
 use crate::limits::{
-    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, COOKIE_LIFE, HANDSHAKE_LIFE,
-    HANDSHAKE_RETRY, HANDSHAKE_RETRY_MAX, OFFLINE_AFTER, STAGED_LIFE, STAGED_PACKETS_MAX,
-    USED_SESSION_LIFE,
+    ADDRESS_RECORD_URGENT_RETRY, ADDRESS_RECORD_URGENT_TIME, HANDSHAKE_LIFE, HANDSHAKE_RETRY,
+    HANDSHAKE_RETRY_MAX, STAGED_LIFE, STAGED_PACKETS_MAX, USED_SESSION_LIFE,
 };
-use crate::node::{CircuitSearch, ClockReading, KeepReason, LastMeeting, PeerShaping, Punching};
-use crate::noise::{Handshake, NoiseError};
+use crate::peer::absence::Absence;
+use crate::peer::runs::Runs;
+use crate::peer::secrecy::Secrecy;
 use crate::peers::PeerSchedule;
-use crate::runs::Runs;
-use crate::secrecy::Secrecy;
-use crate::tables::PeerShared;
+use crate::punching::Punching;
+use crate::shaping::PeerShaping;
+use component::{ClockReading, ConnectState, Connection, PeerState};
+use fastpath::PeerShared;
+use fastpath::limits::COOKIE_LIFE;
+use keys::{Handshake, NoiseError};
 use nat::{PathMtu, Paths, Remote};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -68,77 +76,20 @@ impl SentInitiation {
     }
 }
 
-/// Our progress towards a session with a peer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum ConnectState {
-    /// Nothing: the session does not need a rekey yet.
-    Established,
-    /// Nothing: no session is needed.
-    #[default]
-    Idle,
-    /// Sending initiations.
-    Handshaking {
-        /// Number of unanswered initiations.
-        attempts: u32,
-        /// Time of the first one.
-        since: Instant,
-        /// Time of the next one.
-        next: Instant,
-    },
-}
-
-/// The connection to a peer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Connection {
-    /// Whether there is a session and a path.
-    pub(crate) is_connected: bool,
-    pub(crate) connect_state: ConnectState,
-}
-
-impl Connection {
-    pub(crate) fn state(&self, now: Instant) -> PeerState {
-        match self.connect_state {
-            _ if self.is_connected => PeerState::Connected,
-            ConnectState::Handshaking {
-                attempts, since, ..
-            } if attempts > 1 && now.saturating_duration_since(since) >= OFFLINE_AFTER => {
-                PeerState::Offline
-            }
-            ConnectState::Idle => PeerState::Idle,
-            ConnectState::Handshaking { .. } | ConnectState::Established => PeerState::Connecting,
-        }
-    }
-}
-
 /// A staged packet.
 pub(crate) struct Staged {
     pub(crate) packet: Vec<u8>,
     pub(crate) until: Instant,
 }
 
-/// State of a peer, as shown in `status`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerState {
-    /// There is a session and a path.
-    Connected,
-    /// We have sent an initiation and wait for a response.
-    Connecting,
-    /// The peer has not responded for a while. We keep trying at longer intervals.
-    Offline,
-    /// No session is needed. The next packet to this peer starts a handshake.
-    Idle,
-    /// No longer a member.
-    Revoked,
-}
-
 /// A peer.
-pub(crate) struct Peer {
-    pub(crate) node: NodeId,
-    pub(crate) position: usize,
+pub struct Peer {
+    pub node: NodeId,
+    pub position: usize,
     pub(crate) noise_key: NoisePublicKey,
     pub(crate) added_at: Instant,
     pub(crate) sessions: Sessions,
-    pub(crate) connect_state: ConnectState,
+    pub connect_state: ConnectState,
     pub(crate) absence: Absence,
     pub(crate) attempts: VecDeque<SentInitiation>,
     /// When we last sent an initiation, unless that has led to a session. `attempts` forgets
@@ -155,30 +106,30 @@ pub(crate) struct Peer {
     /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
     pub(crate) shown_timestamp: u64,
-    pub(crate) runs: Runs,
+    pub runs: Runs,
     pub(crate) cookie: Option<(Cookie, Instant)>,
-    pub(crate) paths: Paths,
-    pub(crate) path_mtu: PathMtu,
-    pub(crate) shaping: PeerShaping,
-    pub(crate) punching: Punching,
+    pub paths: Paths,
+    pub path_mtu: PathMtu,
+    pub shaping: PeerShaping,
+    pub punching: Punching,
     pub(crate) last_meeting: Option<LastMeeting>,
     pub(crate) circuit_search: CircuitSearch,
     pub(crate) staged: VecDeque<Staged>,
-    pub(crate) shared: Arc<PeerShared>,
-    pub(crate) last_handshake: Option<Instant>,
+    pub shared: Arc<PeerShared>,
+    pub last_handshake: Option<Instant>,
     /// Why it currently rejects our initiations.
-    pub(crate) refusal: Option<HandshakeRefusal>,
+    pub refusal: Option<HandshakeRefusal>,
     /// The protocol revisions that it last advertised.
-    pub(crate) revisions: Option<Revisions>,
+    pub revisions: Option<Revisions>,
     /// Whether the ledger refuses it, and it has a session only so that we can read the rest of its
     /// log. The router copies this from `Membership`, which sending cannot see.
-    pub(crate) awaits_eviction: bool,
+    pub awaits_eviction: bool,
     /// Its wall clock, as last reported.
-    pub(crate) clock: Option<ClockReading>,
+    pub clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
     pub(crate) epoch: Option<u32>,
-    pub(crate) secrecy: Secrecy,
-    pub(crate) keep_reason: KeepReason,
+    pub secrecy: Secrecy,
+    pub keep_reason: KeepReason,
     pub(crate) plan: PeerSchedule,
 }
 
@@ -228,7 +179,7 @@ impl Peer {
         }
     }
 
-    pub(crate) fn is_connected(&self) -> bool {
+    pub fn is_connected(&self) -> bool {
         self.sessions.current().is_some() && self.paths.primary().is_some()
     }
 
@@ -243,7 +194,7 @@ impl Peer {
     }
 
     /// Whether we accept this message from it. A peer that awaits eviction may only send its log.
-    pub(crate) fn allows_incoming(&self, message: &Message) -> bool {
+    pub fn allows_incoming(&self, message: &Message) -> bool {
         let is_answer = matches!(message, Message::Ledger(Status(_) | Entries { .. }));
         !self.awaits_eviction || is_answer || maintains_session(message)
     }
@@ -254,7 +205,7 @@ impl Peer {
     }
 
     /// Number of unanswered initiations; `None` unless we are sending any.
-    pub(crate) fn unanswered(&self) -> Option<u32> {
+    pub fn unanswered(&self) -> Option<u32> {
         let ConnectState::Handshaking { attempts, .. } = self.connect_state else {
             return None;
         };
@@ -275,7 +226,7 @@ impl Peer {
     }
 
     /// The protocol revision of the current session.
-    pub(crate) fn revision(&self) -> Option<Revision> {
+    pub fn revision(&self) -> Option<Revision> {
         self.sessions.current().map(|held| held.terms.revision)
     }
 
@@ -285,7 +236,7 @@ impl Peer {
     }
 
     /// Whether it is connected, but its packets wait for a session with an ML-KEM secret.
-    pub(crate) fn awaits_secret(&self) -> bool {
+    pub fn awaits_secret(&self) -> bool {
         self.is_connected() && !self.may_carry_packets()
     }
 
@@ -296,13 +247,13 @@ impl Peer {
 
     /// Whether the keys of the current session depend on an ML-KEM secret; `None` without a
     /// session.
-    pub(crate) fn is_post_quantum(&self) -> Option<bool> {
+    pub fn is_post_quantum(&self) -> Option<bool> {
         self.sessions
             .current()
             .map(|held| held.terms.is_post_quantum)
     }
 
-    pub(crate) fn state(&self, now: Instant) -> PeerState {
+    pub fn state(&self, now: Instant) -> PeerState {
         self.connection().state(now)
     }
 
@@ -328,17 +279,17 @@ impl Peer {
     }
 
     /// Whether we need a session with it and have none.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub fn is_missing(&self) -> bool {
         !self.is_connected() && self.connect_state != ConnectState::Idle
     }
 
     /// Notes that a packet or a ping needs a session.
-    pub(crate) fn mark_used(&mut self, now: Instant) {
+    pub fn mark_used(&mut self, now: Instant) {
         self.keep_reason.note_need(USED_SESSION_LIFE, now);
     }
 
     /// Starts a handshake, and keeps the session for a while.
-    pub(crate) fn need_session(&mut self, now: Instant) {
+    pub fn need_session(&mut self, now: Instant) {
         self.mark_used(now);
         self.circuit_search.requested_at = None;
         self.retry_now(now);
@@ -397,7 +348,7 @@ impl Peer {
     }
 
     /// Restarts the retry schedule, because there is a new address to try.
-    pub(crate) fn reset_backoff(&mut self, now: Instant) {
+    pub fn reset_backoff(&mut self, now: Instant) {
         self.absence.restart_search(now);
         self.retry_now(now);
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
@@ -406,7 +357,7 @@ impl Peer {
     }
 
     /// Starts a handshake on a path that a hole punch without a session has opened.
-    pub(crate) fn handle_opened(&mut self, remote: Remote, now: Instant) {
+    pub fn handle_opened(&mut self, remote: Remote, now: Instant) {
         self.paths.handle_opened(remote, now);
         self.urgent_since = Some(now);
         self.mark_used(now);

@@ -5,16 +5,17 @@
 //! same way, the sets of connected and missing peers are kept up to date without iterating over all
 //! peers, most of which are idle.
 
-use crate::limits::{ANCHORS_TARGET, CONNECTIONS_INTERVAL};
-use crate::members::Members;
-use crate::node::WaitReason;
-use crate::peer::{Connection, Peer};
-use crate::state::{self, Contact};
+use crate::limits::CONNECTIONS_INTERVAL;
+use crate::peer::Peer;
+use component::{Connection, WaitReason, state};
+use directory::limits::ANCHORS_TARGET;
+use membership::{Connections, Members};
 use nat::{Remote, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::time::{Duration, Instant};
 use wire::NodeId;
+use wire::enrolment::Contact;
 use zeroize::Zeroizing;
 
 /// When a peer needs attention next.
@@ -48,7 +49,7 @@ impl Modified {
 
 /// The peers by node id.
 #[derive(Default)]
-pub(crate) struct Peers {
+pub struct Peers {
     by_node: BTreeMap<NodeId, Peer>,
     modified: Modified,
     deadlines: BTreeSet<(Instant, NodeId)>,
@@ -60,7 +61,7 @@ pub(crate) struct Peers {
     /// again.
     positions: Vec<Option<NodeId>>,
     /// Whether the network is so large that members become peers only when they are needed.
-    pub(crate) is_partial: bool,
+    pub is_partial: bool,
 }
 
 /// Read access does not mark a peer as modified.
@@ -82,12 +83,12 @@ impl Peers {
     }
 
     /// The peer at a position.
-    pub(crate) fn at(&self, position: usize) -> Option<NodeId> {
+    pub fn at(&self, position: usize) -> Option<NodeId> {
         self.positions.get(position).copied().flatten()
     }
 
     /// The peers by position.
-    pub(crate) fn positions(&self) -> &[Option<NodeId>] {
+    pub fn positions(&self) -> &[Option<NodeId>] {
         &self.positions
     }
 
@@ -118,29 +119,29 @@ impl Peers {
     }
 
     /// Peers with which we have a session and a path.
-    pub(crate) fn connected(&self) -> impl Iterator<Item = &Peer> {
+    pub fn connected(&self) -> impl Iterator<Item = &Peer> {
         self.filed(&self.connected)
             .filter(|peer| peer.is_connected())
     }
 
     /// Peers with which we need a session and have none.
-    pub(crate) fn missing(&self) -> impl Iterator<Item = &Peer> {
+    pub fn missing(&self) -> impl Iterator<Item = &Peer> {
         self.filed(&self.missing).filter(|peer| peer.is_missing())
     }
 
     /// Whether no peer is connected.
-    pub(crate) fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         self.connected().next().is_none()
     }
 
     /// Whether a peer is connected at this address.
-    pub(crate) fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
+    pub fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
         self.connected()
             .any(|peer| peer.paths.primary().and_then(|remote| remote.address()) == Some(address))
     }
 
     /// Peers that we reach without a hop, with round trips in milliseconds (50 if unknown).
-    pub(crate) fn links(&self) -> Vec<(NodeId, u32)> {
+    pub fn links(&self) -> Vec<(NodeId, u32)> {
         let link = |peer: &Peer| {
             let is_direct = peer
                 .paths
@@ -161,7 +162,7 @@ impl Peers {
 
     /// Anchors that we have a direct path to, nearest first. Nodes that cannot dial us can reach us
     /// through them.
-    pub(crate) fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
+    pub fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
         let mut links = self.links();
         links.retain(|(node, _)| topology.is_anchor(node));
         links.sort_by_key(|(_, ms)| *ms);
@@ -173,7 +174,7 @@ impl Peers {
     }
 
     /// The address of a connected peer that we reach without a hop.
-    pub(crate) fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
+    pub fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
         let peer = self.get(node).filter(|peer| peer.is_connected())?;
         peer.paths.primary().filter(Remote::is_direct)
     }
@@ -185,7 +186,7 @@ impl Peers {
     }
 
     /// Forgets the clocks of all peers, and starts handshakes, in which both sides report theirs.
-    pub(crate) fn compare_clocks_again(&mut self, now: Instant) {
+    pub fn compare_clocks_again(&mut self, now: Instant) {
         for peer in self.values_mut() {
             peer.clock = None;
             peer.reset_backoff(now);
@@ -193,14 +194,14 @@ impl Peers {
     }
 
     /// Starts a handshake with a peer, and keeps the session for a while.
-    pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
+    pub fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node) {
             peer.need_session(now);
         }
     }
 
     /// Like [`Self::need_session`], unless the peer is connected.
-    pub(crate) fn need_connection(&mut self, node: &NodeId, now: Instant) {
+    pub fn need_connection(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_connected()) {
             peer.need_session(now);
         }
@@ -208,7 +209,7 @@ impl Peers {
 
     /// Connects to a node that may become a neighbour. From its next review on, the connection manager
     /// decides whether we keep trying.
-    pub(crate) fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
+    pub fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_wanted(now)) {
             peer.keep_reason.note(CONNECTIONS_INTERVAL, now);
             peer.retry_now(now);
@@ -217,7 +218,7 @@ impl Peers {
 
     /// The state file with the addresses at which we reached our peers. Ephemeral members are left
     /// out, because a contact would outlive its member's lease.
-    pub(crate) fn encoded_contacts(&self, members: &Members) -> Zeroizing<Vec<u8>> {
+    pub fn encoded_contacts(&self, members: &Members) -> Zeroizing<Vec<u8>> {
         let contact = |peer: &Peer| Contact {
             node: peer.node,
             noise_key: peer.noise_key,
@@ -233,7 +234,7 @@ impl Peers {
     }
 
     /// Starts new handshakes with all wanted peers.
-    pub(crate) fn renew_sessions(&mut self, now: Instant) {
+    pub fn renew_sessions(&mut self, now: Instant) {
         self.retry_all(now);
         for peer in self
             .values_mut()
@@ -270,7 +271,7 @@ impl Peers {
     }
 
     /// Mutable access to one peer, which marks it as modified.
-    pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
+    pub fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
         Some(self.modified.mark(self.by_node.get_mut(node)?))
     }
 
@@ -280,7 +281,7 @@ impl Peers {
     }
 
     /// Mutable access to all peers, which marks all of them as modified.
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.matching_mut(|_| true)
     }
 
@@ -296,7 +297,7 @@ impl Peers {
     }
 
     /// Returns the connections of the peers that were modified since the last call.
-    pub(crate) fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
+    pub fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
         let unreported = std::mem::take(&mut self.modified.unreported);
         let connection = |node: NodeId| {
             let peer = self.by_node.get_mut(&node)?;
@@ -365,6 +366,50 @@ impl Peers {
     pub(crate) fn next(&self) -> Option<(Instant, WaitReason)> {
         let (_, node) = self.deadlines.first()?;
         self.by_node.get(node)?.plan.next
+    }
+}
+
+impl Connections for Peers {
+    fn peers(&self) -> Vec<NodeId> {
+        self.keys().copied().collect()
+    }
+
+    fn is_peer(&self, node: &NodeId) -> bool {
+        self.contains_key(node)
+    }
+
+    fn connected(&self) -> Box<dyn Iterator<Item = NodeId> + '_> {
+        Box::new(self.connected().map(|peer| peer.node))
+    }
+
+    fn contact(&self, node: &NodeId) -> Option<Contact> {
+        let peer = self.get(node)?;
+        Some(Contact {
+            node: peer.node,
+            noise_key: peer.noise_key,
+            candidates: peer.paths.candidates.announced().to_vec(),
+        })
+    }
+
+    fn has_session(&self, node: &NodeId) -> bool {
+        self.get(node).is_some_and(Peer::has_session)
+    }
+
+    fn primary(&self, node: &NodeId) -> Option<Remote> {
+        self.get(node)?.paths.primary()
+    }
+
+    fn targets(&self, node: &NodeId) -> Vec<Remote> {
+        let peer = self.get(node);
+        peer.map(|peer| peer.paths.targets()).unwrap_or_default()
+    }
+
+    fn links(&self) -> Vec<(NodeId, u32)> {
+        self.links()
+    }
+
+    fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
+        self.anchors(topology)
     }
 }
 

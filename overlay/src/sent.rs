@@ -21,7 +21,7 @@ pub struct Counter {
 pub struct TrafficStats {
     kinds: BTreeMap<&'static str, Counter>,
     /// Total bytes.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 impl TrafficStats {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use config::HostPort;
 use dht::ROUTERS;
 use dht::session::{Output, Session};
-use overlay::{DhtEvent, DhtRequest};
+use node::{DhtEvent, DhtRequest};
 use platform::{clock, entropy};
 use tokio::task::JoinSet;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use hickory_proto::op::Query;
 use hickory_proto::rr::{DNSClass, Name, RecordType};
-use overlay::{Instance, Zone, ZoneService};
+use node::{Instance, Zone, ZoneService};
 use wire::service::Protocol;
 
 use super::domain::Domain;

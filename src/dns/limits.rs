@@ -73,7 +73,7 @@ pub(super) const TXT_STRING_LENGTH_MAX: usize = 255;
 /// but a revoked node must disappear from caches soon.
 pub(super) const NODE_TTL_S: u32 = 30;
 /// TTL of the names of replicas, in seconds. They move like the instances of guests.
-pub(super) const REPLICA_TTL_S: u32 = overlay::GUEST_ANSWER_TTL_S_MAX;
+pub(super) const REPLICA_TTL_S: u32 = node::GUEST_ANSWER_TTL_S_MAX;
 /// TTL of negative answers, in seconds (RFC 2308): a newly published name must resolve everywhere
 /// within 3 s.
 pub(super) const NEGATIVE_TTL_S: u32 = 1;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use overlay::Zone;
+use node::Zone;
 
 use super::{Dns, Domain, Forwarding, world};
 

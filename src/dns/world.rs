@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use overlay::{Instance, OwnershipBasis, Zone, ZoneGuest, ZoneNode, ZoneService};
+use node::{Instance, OwnershipBasis, Zone, ZoneGuest, ZoneNode, ZoneService};
 use wire::NodeId;
 use wire::service::Protocol;
 

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use overlay::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, View};
+use node::{Carriers, DhtEvent, DhtRequest, DhtState, DhtView, Node, View};
 use problem::Problem;
 
 use super::state;

@@ -13,9 +13,9 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use overlay::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
-use overlay::state::{Contact, Network};
-use overlay::{Identity, JoinError, JoinOutput, Joiner, LoginMethod, Remote};
+use node::limits::{JOINER_DHT_AFTER, JOINER_STREAM_AFTER};
+use node::state::{Contact, Network};
+use node::{Identity, JoinError, JoinOutput, Joiner, LoginMethod, Remote};
 use tokio::time::sleep_until;
 use wire::{Invite, Name, StreamUrl};
 

@@ -1,6 +1,6 @@
 //! Logs the Node's state changes.
 
-use overlay::Event;
+use node::Event;
 
 /// Logs one state change.
 pub(super) fn log(event: &Event) {

@@ -13,9 +13,9 @@ use crate::store::{Fate, StateDirectory, StateFile, StoreError};
 pub(super) struct StateFiles {
     directory: StateDirectory,
     /// The files whose writes the running command has caused, each with its first error.
-    tried: BTreeMap<overlay::state::StateFile, Option<String>>,
+    tried: BTreeMap<node::state::StateFile, Option<String>>,
     /// State files whose last write failed, with the error.
-    unwritten: BTreeMap<overlay::state::StateFile, String>,
+    unwritten: BTreeMap<node::state::StateFile, String>,
     /// Why deferred writes could not be saved at the last attempt.
     behind: Option<String>,
     /// The guests' last known addresses, as last saved.
@@ -93,14 +93,14 @@ impl StateFiles {
         &self.directory
     }
 
-    /// Carries out an [`overlay::Output::Persist`]. Returns whether it is on the disk. If not, the
+    /// Carries out an [`node::Output::Persist`]. Returns whether it is on the disk. If not, the
     /// write is deferred, so that a revocation or a policy still applies after a restart of the node.
     ///
     /// The Node takes its own new entries back when the ledger is not on the disk. Its next write
     /// then replaces the deferred one.
     pub(super) fn write(
         &mut self,
-        file: overlay::state::StateFile,
+        file: node::state::StateFile,
         offset: usize,
         bytes: &[u8],
     ) -> bool {
@@ -133,8 +133,8 @@ impl StateFiles {
     }
 
     /// The records on the disk are the only copy of a conversion that the disk has rejected.
-    fn save_conversion_before(&self, file: overlay::state::StateFile) -> Result<(), StoreError> {
-        use overlay::state::StateFile::{Legacy, Records};
+    fn save_conversion_before(&self, file: node::state::StateFile) -> Result<(), StoreError> {
+        use node::state::StateFile::{Legacy, Records};
 
         let is_deferred = || {
             self.directory
@@ -174,12 +174,12 @@ impl StateFiles {
     }
 
     /// Whether a file was to be written since [`Self::forget_writes`].
-    pub(super) fn has_tried(&self, file: overlay::state::StateFile) -> bool {
+    pub(super) fn has_tried(&self, file: node::state::StateFile) -> bool {
         self.tried.contains_key(&file)
     }
 
     /// The error of such a write.
-    pub(super) fn failure_of(&self, file: overlay::state::StateFile) -> Option<&str> {
+    pub(super) fn failure_of(&self, file: node::state::StateFile) -> Option<&str> {
         self.tried.get(&file)?.as_deref()
     }
 
@@ -192,7 +192,7 @@ impl StateFiles {
     pub(super) fn save_guest_places(
         &mut self,
         seen: Vec<GuestEndpoint>,
-        hosted: &overlay::HostedGuests,
+        hosted: &node::HostedGuests,
     ) {
         // The other guests may still be at their saved address.
         let is_silent = |key: &wire::GuestKey| {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use overlay::Node;
+use node::Node;
 use platform::clock;
 use platform::firewall::{Audience, Findings, Needs, Watch};
 use problem::Problem;

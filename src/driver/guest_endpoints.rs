@@ -6,7 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use minicbor::{Decode, Encode};
-use overlay::{Netcheck, PortMappingView};
+use node::{Netcheck, PortMappingView};
 use platform::clock;
 use problem::{OutsideAccess, Problem};
 use wire::address::{is_local, is_private};

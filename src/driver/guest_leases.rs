@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use overlay::{AppRecord, AppRecords, Node};
+use node::{AppRecord, AppRecords, Node};
 use platform::clock;
 use tokio::time::{Instant, sleep_until};
 use wire::NodeId;

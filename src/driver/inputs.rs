@@ -73,7 +73,7 @@ pub enum Event {
     /// Emitted once.
     Ready,
     /// The state of the Node has changed. The driver has logged it.
-    Node(overlay::Event),
+    Node(node::Event),
     /// The workers have new tables: sessions, paths, guests or the policy may have changed.
     Tables,
     /// The device of the virtual wire with this port was deleted.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use overlay::Node;
+use node::Node;
 use platform::clock;
 
 use super::files::StateFiles;

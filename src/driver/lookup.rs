@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use overlay::{Node, Zone};
+use node::{Node, Zone};
 use platform::clock;
 use tokio::sync::oneshot;
 use wire::Name;

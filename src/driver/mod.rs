@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!              ┌─────────────────── control task ───────────────────┐
-//!  commands ─▶ │  inputs ─▶ Driver ⇄ overlay::Node ─▶ files, host   │
+//!  commands ─▶ │  inputs ─▶ Driver ⇄ node::Node ─▶ files, host   │
 //!              └─────▲───────────┬───────────────────────────┬──────┘
 //!         slow input │           │ tables, packets           │ UDP
 //!              ┌─────┴───────────▼──────────────┐            │
@@ -77,8 +77,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 
 use anyhow::Result;
-use overlay::Node;
-use overlay::fastpath::Backlog;
+use fastpath::Backlog;
+use node::Node;
 use platform::clock;
 use platform::device::Device;
 use platform::firewall::Needs;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use overlay::state::StateFile;
+use node::state::StateFile;
 use platform::host::Host;
 use wire::Invite;
 
@@ -71,7 +71,7 @@ pub(crate) async fn leave_offline(
     StateDirectory::take_over(state_dir)?;
     let directory = StateDirectory::open(state_dir)?;
     if !force && state::load(&directory)?.is_some_and(|loaded| loaded.network.root.is_some()) {
-        return Err(overlay::CommandError::LastRoot.into());
+        return Err(node::CommandError::LastRoot.into());
     }
     // Only this directory records the changes that a killed node made to the machine, so undo them
     // first.

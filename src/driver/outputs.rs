@@ -1,11 +1,9 @@
 //! Carries out the Node's outputs.
 
-use super::Driver;
-use super::Event;
-use super::{discovery, events, guest_leases, reservations};
+use super::{Driver, Event, discovery, events, guest_leases, reservations};
 use crate::worker::ToWorker;
-use overlay::state::StateFile;
-use overlay::{HostedGuests, Node, Output, SocketId};
+use node::state::StateFile;
+use node::{HostedGuests, Io, Node, Output, SocketId};
 use platform::clock;
 use platform::udp::Udp;
 use std::net::SocketAddr;
@@ -23,30 +21,33 @@ impl Driver {
         let mut has_packets = false;
         while goes_on(&self.node) {
             match self.next_output() {
-                Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. }
+                Output::Io(Io::Transmit { remote, .. })
+                | Output::Io(Io::TransmitWhole { remote, .. })
                     if !self.reach.allows(remote) => {}
-                Output::Transmit { remote, bytes, ttl } => {
+                Output::Io(Io::Transmit { remote, bytes, ttl }) => {
                     self.shared.send_with_ttl(remote, &bytes, ttl)
                 }
-                Output::TransmitWhole {
+                Output::Io(Io::TransmitWhole {
                     remote,
                     bytes,
                     node,
                     token,
-                } => {
+                }) => {
                     if !self.shared.send_whole(remote, &bytes) {
                         self.node
                             .peering_mut()
                             .handle_refused(node, token, clock::now());
                     }
                 }
-                Output::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
-                Output::Beacon(bytes) => self.discovery.beacon(&bytes),
-                Output::Dht(request) => self.discovery.ask_dht(request),
-                Output::Dial(to) => self.dial(to),
-                Output::CloseStream(number) => self.reach.close_stream(number),
-                Output::OpenSockets { first, count } => open_spares(&self.shared.udp, first, count),
-                Output::CloseSockets { first, count } => {
+                Output::Io(Io::InterfaceMtu(mtu)) => self.host.handle_path_mtu(mtu),
+                Output::Io(Io::Beacon(bytes)) => self.discovery.beacon(&bytes),
+                Output::Io(Io::Dht(request)) => self.discovery.ask_dht(request),
+                Output::Io(Io::Dial(to)) => self.dial(to),
+                Output::Io(Io::CloseStream(number)) => self.reach.close_stream(number),
+                Output::Io(Io::OpenSockets { first, count }) => {
+                    open_spares(&self.shared.udp, first, count)
+                }
+                Output::Io(Io::CloseSockets { first, count }) => {
                     sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
                 }
                 Output::Publish(tables) => {
@@ -58,7 +59,7 @@ impl Driver {
                     self.host.handle_new_names();
                     self.snapshots.publish_grants(&self.node);
                 }
-                Output::Release(packets) => {
+                Output::Io(Io::Release(packets)) => {
                     packets
                         .into_iter()
                         .for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
@@ -68,7 +69,7 @@ impl Driver {
                     self.shared.queue(ToWorker::Broadcast(packet, peers));
                     has_packets = true;
                 }
-                Output::Unreachable { packet, reason } => {
+                Output::Io(Io::Unreachable { packet, reason }) => {
                     self.shared.queue(ToWorker::Unreachable(packet, reason));
                     has_packets = true;
                 }
@@ -84,7 +85,7 @@ impl Driver {
                         self.snapshots.certificates.send_replace(());
                     }
                 }
-                Output::PingDone { ticket, outcome } => {
+                Output::Io(Io::PingDone { ticket, outcome }) => {
                     self.pings.handle_done(&self.node, ticket, outcome)
                 }
                 Output::Answered { ticket, result } => self.requests.handle_answer(ticket, result),
@@ -139,13 +140,15 @@ impl Driver {
     fn next_output(&mut self) -> Output {
         let now = clock::now();
         let output = self.node.poll_output(now);
-        if let Output::Transmit { remote, .. } | Output::TransmitWhole { remote, .. } = output {
+        if let Output::Io(Io::Transmit { remote, .. })
+        | Output::Io(Io::TransmitWhole { remote, .. }) = output
+        {
             self.reach.first_contacts.handle_sent(remote, now);
         }
         output
     }
 
-    fn dial(&self, to: overlay::StreamAddress) {
+    fn dial(&self, to: node::StreamAddress) {
         // A sandbox without a network may still have a proxy.
         if self.is_offline() && !self.reach.has_proxy() {
             return;
@@ -161,30 +164,30 @@ impl Driver {
         self.reach.dial(to, &self.node, needs_mesh);
     }
 
-    fn handle_node_event(&mut self, event: overlay::Event) {
+    fn handle_node_event(&mut self, event: node::Event) {
         // New keys always revoke the old ones, so the user need not act. If the rotation fails, it
         // logs the revocation itself.
-        if self.rotation.is_idle() || !matches!(event, overlay::Event::SelfRevoked) {
+        if self.rotation.is_idle() || !matches!(event, node::Event::SelfRevoked) {
             events::log(&event);
         }
-        if let overlay::Event::Certified(name) = &event {
+        if let node::Event::Certified(name) = &event {
             self.services.handle_certificate(&mut self.node, name);
         }
-        if let overlay::Event::Revoked(node, _) = &event {
+        if let node::Event::Revoked(node, _) = &event {
             let gone = self.node.abandoned_prefixes(node);
             self.network.reset_connections(&self.host.own_ips(), &gone);
         }
-        if let overlay::Event::Blocked(gone) = &event {
+        if let node::Event::Blocked(gone) = &event {
             self.network.reset_connections(&self.host.own_ips(), gone);
         }
         // After a hole punch, one of many small sockets may carry all packets of a peer.
-        if let overlay::Event::Moved(_, _, overlay::Remote::Udp { socket, .. }) = &event {
+        if let node::Event::Moved(_, _, node::Remote::Udp { socket, .. }) = &event {
             self.shared.udp.enlarge_spare(*socket);
         }
         self.events.push_back(Event::Node(event));
     }
 
-    fn set_routes(&mut self, routes: overlay::HostRoutes) {
+    fn set_routes(&mut self, routes: node::HostRoutes) {
         self.services.handle_served_routes(&routes.served);
         self.host.handle_routes(routes);
     }
@@ -199,7 +202,7 @@ impl Driver {
         self.host.refresh_dns_clients(&self.node);
     }
 
-    fn set_app_records(&mut self, records: Arc<overlay::AppRecords>) {
+    fn set_app_records(&mut self, records: Arc<node::AppRecords>) {
         let own = self.node.claims().node;
         self.node
             .naming_mut()

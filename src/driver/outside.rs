@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use overlay::limits::DHT_REPUBLISH_INTERVAL;
-use overlay::{DhtView, Netcheck, PortMappingView, Remote, StreamAddress};
+use node::limits::DHT_REPUBLISH_INTERVAL;
+use node::{DhtView, Netcheck, PortMappingView, Remote, StreamAddress};
 use platform::{clock, seat};
 use problem::{Outside, OutsideAccess};
 use wire::Dependence;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use overlay::{DialStreams, Node, Params};
+use node::{DialStreams, Node, Params};
 use platform::{clock, entropy, process};
 use wire::Endpoint;
 use wire::handshake::Suite;
@@ -46,7 +46,7 @@ pub(super) fn make_node(
             (true, false) => DialStreams::WhenAlone,
             (true, true) => DialStreams::AtOnce,
         },
-        mtu_max: settings.interface.mtu.unwrap_or(overlay::MTU_MAX),
+        mtu_max: settings.interface.mtu.unwrap_or(node::MTU_MAX),
         test_port,
         seed: entropy::seed(),
         unix_s: clock::unix_s(),
@@ -117,16 +117,16 @@ fn own_endpoints(settings: &config::Settings) -> Vec<Endpoint> {
 }
 
 /// Limits for the traffic that this machine relays for other members.
-fn hop_params(settings: &config::Settings) -> overlay::HopParams {
-    overlay::HopParams {
+fn hop_params(settings: &config::Settings) -> node::HopParams {
+    node::HopParams {
         enabled: settings.hop.enabled,
         rate_max: settings.hop.max_rate.bytes_per_second(),
     }
 }
 
 /// Limits for the internet traffic that this machine forwards for other members when it is an exit.
-fn exit_params(settings: &config::Settings) -> overlay::ExitParams {
-    overlay::ExitParams {
+fn exit_params(settings: &config::Settings) -> node::ExitParams {
+    node::ExitParams {
         rate_max: settings.exit.max_rate.bytes_per_second(),
     }
 }

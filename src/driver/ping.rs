@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use overlay::{Node, PathView, Remote, Selected};
+use node::{Node, PathView, Remote, Selected};
 use platform::clock;
 use tokio::sync::oneshot;
 

@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use overlay::{Joiner, RendezvousStep};
+use node::{Joiner, RendezvousStep};
 
 /// Interval between reports that there is no answer yet.
 const STILL_WAITING_INTERVAL: Duration = Duration::from_secs(5);

@@ -10,7 +10,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use overlay::{LoginMethod, LoginPrompt};
+use node::{LoginMethod, LoginPrompt};
 use platform::entropy;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;

@@ -11,7 +11,7 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{DhtView, DropReason, Node, PortMappingView, Remote, StreamAddress};
+use node::{DhtView, DropReason, Node, PortMappingView, Remote, StreamAddress};
 use platform::clock;
 use platform::underlay::Underlay;
 use problem::Problem;

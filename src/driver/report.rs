@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use overlay::{DhtView, PortMappingView, StreamAddress};
+use node::{DhtView, PortMappingView, StreamAddress};
 
 use super::reachability;
 use crate::dns;

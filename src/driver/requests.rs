@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay::{CommandError, Granted};
+use node::{CommandError, Granted};
 use platform::clock;
 use tokio::sync::oneshot;
 use wire::user::UserRequest;
@@ -24,7 +24,7 @@ impl Requests {
 }
 
 impl Driver {
-    /// Sends a request about a device of this machine's user; see [`overlay::UserCommands::ask`].
+    /// Sends a request about a device of this machine's user; see [`node::UserCommands::ask`].
     ///
     /// # Errors
     /// If this machine may ask nothing now. The result is an error after a refusal or a timeout.

@@ -3,7 +3,7 @@
 //! A program requests a name in a record below `replicas/reserve/`. So every node knows the
 //! request, also one without that program: its DNS server must know which instances count.
 
-use overlay::{AppRecord, AppRecords, NameReservation};
+use node::{AppRecord, AppRecords, NameReservation};
 use serde::Deserialize;
 use wire::record::RESERVATION_PREFIX;
 

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use overlay::{Identity, JoinError, Node};
+use node::{Identity, JoinError, Node};
 use platform::multicast::MulticastClient;
 use platform::underlay::Underlay;
 use platform::{clock, entropy};
@@ -184,7 +184,7 @@ impl KeyRotation {
                 tracing::warn!("{error}");
                 // The driver logs no revocation during a rotation, because it expects one.
                 if node.status().view(clock::now()).is_revoked {
-                    events::log(&overlay::Event::SelfRevoked);
+                    events::log(&node::Event::SelfRevoked);
                 }
                 Err(error)
             }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use overlay::{
+use node::{
     HealthCheck, HostedGuest, HostedGuests, Node, PublishError, PublishedService, Sharing, Zone,
 };
 use platform::clock;
@@ -535,7 +535,7 @@ impl Services {
     }
 
     /// Passes a new snapshot to the proxies.
-    pub(super) fn handle_tables(&self, tables: &overlay::Tables) {
+    pub(super) fn handle_tables(&self, tables: &node::Tables) {
         self.proxy.handle_tables(tables);
     }
 

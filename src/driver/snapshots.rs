@@ -15,15 +15,15 @@ pub const ZONES_MAX: usize = 32;
 /// The latest snapshots.
 pub struct Snapshots {
     /// The service names of the network. The DNS server and the service proxy read them too.
-    zone: Arc<ArcSwap<overlay::Zone>>,
+    zone: Arc<ArcSwap<node::Zone>>,
     /// A later zone that waits for the host's routes.
-    new_zone: Option<Arc<overlay::Zone>>,
+    new_zone: Option<Arc<node::Zone>>,
     /// Sends each new zone to all subscribers, without waiting for slow ones.
-    zones: broadcast::Sender<Arc<overlay::Zone>>,
+    zones: broadcast::Sender<Arc<node::Zone>>,
     /// Where subscribers look up the names of other shards.
     lookups: mpsc::Sender<LookupRequest>,
     /// The application records that this node holds. Subscribers receive each change.
-    app_records: watch::Sender<Arc<overlay::AppRecords>>,
+    app_records: watch::Sender<Arc<node::AppRecords>>,
     /// The policy at the last change of grants. It is kept up to date only while it has
     /// subscribers.
     grants: watch::Sender<Option<Arc<policy::Table>>>,
@@ -32,7 +32,7 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(node: &overlay::Node, lookups: mpsc::Sender<LookupRequest>) -> Self {
+    pub(super) fn new(node: &node::Node, lookups: mpsc::Sender<LookupRequest>) -> Self {
         Self {
             zone: Arc::new(ArcSwap::new(node.naming().zone())),
             new_zone: None,
@@ -45,12 +45,12 @@ impl Snapshots {
     }
 
     /// A handle that always yields the latest zone.
-    pub(super) fn zone(&self) -> Arc<ArcSwap<overlay::Zone>> {
+    pub(super) fn zone(&self) -> Arc<ArcSwap<node::Zone>> {
         self.zone.clone()
     }
 
     /// Sends a zone to the subscribers. Its names resolve after [`Self::serve_new_zone`].
-    pub(super) fn publish_zone(&mut self, zone: Arc<overlay::Zone>) {
+    pub(super) fn publish_zone(&mut self, zone: Arc<node::Zone>) {
         self.new_zone = Some(zone.clone());
         let _nobody = self.zones.send(zone);
     }
@@ -65,7 +65,7 @@ impl Snapshots {
 
     /// The current zone, and all later ones.
     #[must_use]
-    pub fn subscribe_zones(&self, node: &overlay::Node) -> ZoneWatch {
+    pub fn subscribe_zones(&self, node: &node::Node) -> ZoneWatch {
         ZoneWatch::new(
             node.naming().zone(),
             self.zones.subscribe(),
@@ -79,18 +79,18 @@ impl Snapshots {
         self.zones.receiver_count()
     }
 
-    pub(super) fn publish_app_records(&self, records: Arc<overlay::AppRecords>) {
+    pub(super) fn publish_app_records(&self, records: Arc<node::AppRecords>) {
         self.app_records.send_replace(records);
     }
 
     /// The application records, now and after each change.
     #[must_use]
-    pub fn subscribe_app_records(&self) -> watch::Receiver<Arc<overlay::AppRecords>> {
+    pub fn subscribe_app_records(&self) -> watch::Receiver<Arc<node::AppRecords>> {
         self.app_records.subscribe()
     }
 
     /// Notifies the subscribers if machines or their grants have changed.
-    pub(super) fn publish_grants(&self, node: &overlay::Node) {
+    pub(super) fn publish_grants(&self, node: &node::Node) {
         let table = (!self.grants.is_closed()).then(|| node.access().policy_table());
         self.grants.send_if_modified(|latest| {
             let is_same = latest
@@ -106,7 +106,7 @@ impl Snapshots {
     #[must_use]
     pub fn subscribe_grants(
         &self,
-        node: &overlay::Node,
+        node: &node::Node,
     ) -> watch::Receiver<Option<Arc<policy::Table>>> {
         let receiver = self.grants.subscribe();
         self.publish_grants(node);

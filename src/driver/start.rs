@@ -4,9 +4,9 @@
 //! used. For example, the TUN device is created first.
 
 use anyhow::{Context, Result, anyhow, bail};
-use overlay::limits::OPEN_RANGE_LENGTH_MAX;
-use overlay::state::{Contact, Network, StateFile};
-use overlay::{
+use node::limits::OPEN_RANGE_LENGTH_MAX;
+use node::state::{Contact, Network, StateFile};
+use node::{
     CommandError, Identity, LoginMethod, choose_ipv4_range, choose_large_ipv4_range, found,
     found_open,
 };
@@ -558,7 +558,7 @@ async fn join(
     directory.write(store_file(StateFile::Network), &network.encode())?;
     directory.write_or_defer(
         store_file(StateFile::Contacts),
-        &overlay::state::encode(&contacts),
+        &node::state::encode(&contacts),
     )?;
     state::save_invite_urls(directory, &invite_urls)?;
 
@@ -575,16 +575,16 @@ fn fresh(identity: Identity, network: Network, contacts: Vec<Contact>) -> Loaded
         identity,
         network,
         invites: vec![],
-        ledger: overlay::state::StoredLedger::default(),
-        legacy: overlay::state::Legacy::default(),
-        records: overlay::state::StoredRecords::default(),
+        ledger: node::state::StoredLedger::default(),
+        legacy: node::state::Legacy::default(),
+        records: node::state::StoredRecords::default(),
         contacts,
         published_services: vec![],
         guests: vec![],
         app_records: vec![],
-        leases: overlay::state::Leases::default(),
+        leases: node::state::Leases::default(),
         last_seen: vec![],
-        certificates: overlay::SavedCertificates::default(),
+        certificates: node::SavedCertificates::default(),
         logins: vec![],
         offers: vec![],
         invite_urls: vec![],

@@ -10,8 +10,8 @@ use anyhow::Result;
 use ipnet::IpNet;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
-use overlay::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
-use overlay::{Guest, Identity, LoginSession, OwnAppRecord, PublishedService, SavedCertificates};
+use node::state::{self, Contact, IssuedInvite, LastSeen, Leases, Network, StateError};
+use node::{Guest, Identity, LoginSession, OwnAppRecord, PublishedService, SavedCertificates};
 use wire::record::{AdvertisedRoute, ROUTE_OFFERS_MAX};
 use wire::{Candidate, GuestKey, Invite, Name, StreamUrl};
 use zeroize::Zeroizing;
@@ -192,7 +192,7 @@ pub(super) struct Loaded {
     /// Whether this machine has just joined over TCP, because UDP did not work.
     pub(super) by_tcp: bool,
     /// The path to the issuer, if this machine has just joined through a punched hole.
-    pub(super) punched_path: Option<overlay::Remote>,
+    pub(super) punched_path: Option<node::Remote>,
 }
 
 /// The store's name and category for a state file of `overlay`.

@@ -6,8 +6,8 @@
 //! * A local removal applies even on a full disk, because its owner may be locking someone out. It
 //!   is then [`Effect::Unsaved`].
 
-use overlay::Node;
-use overlay::state::StateFile;
+use node::Node;
+use node::state::StateFile;
 use platform::clock;
 
 use super::{Driver, state};

@@ -4,7 +4,7 @@ use super::Driver;
 use super::{FirewallView, GuestState, Report, vwire_devices};
 use crate::dial::Dialer;
 use crate::net::Network;
-use overlay::View;
+use node::View;
 use platform::{clock, trust};
 use problem::Problem;
 use std::sync::Arc;

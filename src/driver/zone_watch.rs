@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use overlay::Zone;
+use node::Zone;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -13,7 +13,7 @@ use wire::{Name, ShardKey};
 use crate::dns::LookupRequest;
 use crate::error::{CallError, CallErrorKind};
 
-/// The Node keeps a looked-up name for 30 s (`overlay::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up
+/// The Node keeps a looked-up name for 30 s (`node::limits::LOOKUP_IDLE_TIMEOUT`). Looking it up
 /// more often keeps it in the zone.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -4,7 +4,7 @@
 use std::error::Error;
 use std::io::ErrorKind;
 
-use overlay::{CommandError, JoinError, PublishError};
+use node::{CommandError, JoinError, PublishError};
 use platform::advice::{CHANGE_OWNER, WITH_PRIVILEGES};
 use wire::enrolment::EnrolmentRefusal;
 use wire::user::UserRefusal;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 
 use boringtun::noise::{Tunn, TunnResult};
-use overlay::Remote;
+use node::Remote;
 use wire::GuestKey;
 
 use super::{GuestState, Scratch};

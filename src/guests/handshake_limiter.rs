@@ -7,7 +7,7 @@ use std::sync::mpsc::SyncSender;
 use boringtun::noise::TunnResult;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::x25519::PublicKey;
-use overlay::Remote;
+use node::Remote;
 use platform::entropy;
 use wire::limiter::PrefixLimiter;
 

@@ -29,5 +29,5 @@ pub(super) const QUEUED_HANDSHAKES_MAX: usize = 256;
 /// Interval of the tunnels' timers: boringtun needs at least one update per second.
 pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Maximum length of a message from a tunnel, in bytes: a packet of
-/// [`overlay::fastpath::GUEST_MTU`] or a handshake message, with `WireGuard`'s overhead.
+/// [`fastpath::GUEST_MTU`] or a handshake message, with `WireGuard`'s overhead.
 pub(super) const QUEUED_LENGTH_MAX: usize = 2048;

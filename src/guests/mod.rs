@@ -1,9 +1,9 @@
 //! `WireGuard` guests: one boringtun tunnel per guest, on the node's own UDP port.
 //!
 //! ```text
-//! UDP ─▶ worker ─ data ─▶ index → guest → decrypt under its lock ─▶ overlay::fastpath::outbound ─▶ a peer, or the TUN
+//! UDP ─▶ worker ─ data ─▶ index → guest → decrypt under its lock ─▶ fastpath::outbound ─▶ a peer, or the TUN
 //!           └─ handshake ─▶ handshake_limiter: budget, MAC, cookies ─▶ bounded queue ─▶ thread: find the guest ─▶ its tunnel answers
-//! overlay::fastpath::for_guest ─▶ worker ─▶ encrypt under the guest's lock ─▶ UDP
+//! fastpath::for_guest ─▶ worker ─▶ encrypt under the guest's lock ─▶ UDP
 //! ```
 //!
 //! The Node decides who the guests are. boringtun reads the clock itself, so the tunnels live here
@@ -25,7 +25,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use boringtun::noise::{Packet, Tunn};
 use boringtun::x25519::{PublicKey, StaticSecret};
-use overlay::{DropReason, Drops, HostedGuests, Remote};
+use node::{DropReason, Drops, HostedGuests, Remote};
 use wire::{Candidate, GuestKey};
 
 use guest::Guest;

@@ -3,7 +3,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::mpsc::channel;
 
 use boringtun::noise::TunnResult;
-use overlay::HostedGuest;
+use node::HostedGuest;
 
 use super::*;
 use platform::clock;

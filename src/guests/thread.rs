@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::{Packet, Tunn};
-use overlay::{DropReason, Remote};
+use node::{DropReason, Remote};
 use wire::{Candidate, GuestKey};
 
 use super::Guests;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Instant;
 
-use overlay::{HealthCheck, Host, PublishedService};
+use node::{HealthCheck, Host, PublishedService};
 use platform::host::ServerPort;
 use platform::listeners::{self, ServerSocket};
 use wire::service::Protocol;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use overlay::{HealthCheck, PublishedService, Target};
+use node::{HealthCheck, PublishedService, Target};
 use problem::Problem;
 use tokio::sync::{Semaphore, mpsc, watch};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use overlay::Sharing;
+use node::Sharing;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -45,7 +45,7 @@ fn verdict(name: &str, is_healthy: bool) -> Verdict {
 
 /// A dialer for targets in a network without nodes.
 fn dialer() -> UpstreamDialer {
-    let zone = overlay::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
+    let zone = node::Zone::empty("home".parse().unwrap(), wire::NodeId([1; 32]));
     UpstreamDialer::new(
         crate::net::Network::System,
         Arc::new(arc_swap::ArcSwap::from_pointee(zone)),
@@ -181,7 +181,7 @@ fn quick_checker() -> Checker {
 
 #[test]
 fn a_dead_service_is_detected_within_the_promised_time() {
-    let noticed = overlay::limits::REVIEW_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
+    let noticed = node::limits::REVIEW_INTERVAL * limits::FAILURES_MAX + limits::CHECK_TIMEOUT;
     assert!(noticed <= Duration::from_secs(12), "{noticed:?}");
 }
 

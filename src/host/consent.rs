@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use config::{DnsHost, Inbound, Settings};
 use ipnet::IpNet;
-use overlay::{Consent, Exposure, HostNetworks};
+use node::{Consent, Exposure, HostNetworks};
 use policy::Ports;
 use wire::address::ipv6_prefix;
 use wire::{Claims, Invite, NetworkId};
@@ -313,14 +313,14 @@ mod tests {
     #[test]
     fn a_stopped_network_keeps_its_zone_and_its_routing_table() {
         use crate::driver::state::{save_footprint, store_file};
-        use overlay::state::StateFile;
+        use node::state::StateFile;
 
         let parent = tempfile::tempdir().unwrap();
         let directory = crate::store::StateDirectory::open(&parent.path().join("home")).unwrap();
-        let identity = overlay::Identity::generate([1; 32]);
+        let identity = node::Identity::generate([1; 32]);
         let [name, node] = ["home", "a"].map(|name| name.parse().unwrap());
         let range = "10.7.0.0/16".parse().unwrap();
-        let home = overlay::found(name, node, range, &identity, 0, [2; 32]);
+        let home = node::found(name, node, range, &identity, 0, [2; 32]);
         directory
             .write(store_file(StateFile::Identity), &identity.encode())
             .unwrap();

@@ -1,6 +1,6 @@
 //! Computes the desired state of the host. Changes nothing on the machine.
 
-use overlay::HostAddresses;
+use node::HostAddresses;
 use platform::host::{HostState, Interface};
 
 use super::exit::Exit;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use config::{DnsAccept, Settings};
-use overlay::{Node, RouteState};
+use node::{Node, RouteState};
 use platform::host::Zone;
 use policy::Traffic;
 use policy::dns::{DomainName, Server, Value};

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use overlay::CommandError;
+use node::CommandError;
 use wire::record::SUBNETS_MAX;
 
 use crate::store::StoreError;

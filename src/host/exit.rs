@@ -15,7 +15,7 @@ use std::path::Path;
 
 use ipnet::IpNet;
 use minicbor::{Decode, Encode};
-use overlay::ExitChoice;
+use node::ExitChoice;
 use platform::host::{ExitScope, Host, HostState, KillSwitch};
 use platform::underlay::{Bridge, Reached};
 use problem::Problem;

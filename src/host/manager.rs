@@ -7,7 +7,7 @@ mod views;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use overlay::{HostAddresses, HostRoutes, Node};
+use node::{HostAddresses, HostRoutes, Node};
 use platform::clock;
 use platform::host::{ClosedPort, Ending, Host, HostError, ServerPort, ServiceRedirect};
 use platform::underlay::{Bridge, Underlay};
@@ -105,7 +105,7 @@ impl HostManager {
             index: interface_index,
             is_public_member: own.roles.is_public(),
             configured_mtu: settings.interface.mtu,
-            path_mtu: overlay::MTU_ASSUMED,
+            path_mtu: node::MTU_ASSUMED,
             addresses: HostAddresses::default(),
         };
 
@@ -304,7 +304,7 @@ impl HostManager {
             return false;
         }
         // Even with a split tunnel, the machine's name servers may be behind the exit.
-        let is_lost = |exit: overlay::ExitView| exit.state != overlay::ExitState::Reached;
+        let is_lost = |exit: node::ExitView| exit.state != node::ExitState::Reached;
         let exit = &self.desired.exit;
         if exit.is_closed() && node.naming().exit().is_none_or(is_lost) {
             return true;
@@ -321,7 +321,7 @@ impl HostManager {
             .underlay_hosts
             .iter()
             .any(|it| it == name);
-        let is_of_exit = |exit: &overlay::ExitView| {
+        let is_of_exit = |exit: &node::ExitView| {
             (exit.is_chosen || exit.is_standby) && node.peering().advertises_host(exit.node, name)
         };
         !self.desired.exit.confines_dns()
@@ -362,7 +362,7 @@ impl HostManager {
     /// server, and for all members while this machine is an exit.
     pub(crate) fn refresh_dns_clients(&mut self, node: &Node) {
         let hosted = node.naming().hosted_guests();
-        let addresses = |guest: &overlay::HostedGuest| {
+        let addresses = |guest: &node::HostedGuest| {
             guest
                 .v4
                 .map(IpAddr::V4)

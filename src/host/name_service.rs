@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use config::DnsHost;
 use ipnet::IpNet;
-use overlay::{HostAddresses, Node};
+use node::{HostAddresses, Node};
 use platform::dns::HAS_LOOPBACK_RANGE;
 use platform::host::{
     ContainerDns, HostStatus, PortRedirect, ResolverPlan, SHORT_NAMES_LABEL, Zone,
@@ -57,7 +57,7 @@ pub(super) struct NameService {
 /// The sources of the DNS server's answers.
 pub(crate) struct NameSources {
     /// The network's names.
-    pub(crate) zone: Arc<ArcSwap<overlay::Zone>>,
+    pub(crate) zone: Arc<ArcSwap<node::Zone>>,
     /// Lookups that other members must answer.
     pub(crate) lookups: mpsc::Sender<LookupRequest>,
     /// The way to other name servers.

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
-use overlay::{HostRoutes, Node};
+use node::{HostRoutes, Node};
 use platform::clock;
 use platform::host::{
     ClosedPort, ContainerDns, ExitScope, Fence, PortRedirect, Routing, ServerPort, ServiceRedirect,

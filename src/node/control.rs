@@ -312,7 +312,7 @@ impl Extension for Program<'_> {
                     drop(ready.send(Ok((self.stack.clone(), driver.dialer()))));
                 }
             }
-            Event::Node(overlay::Event::SelfRevoked) => self.end(Ending::Revoked, driver),
+            Event::Node(node::Event::SelfRevoked) => self.end(Ending::Revoked, driver),
             Event::Node(_) | Event::Tables | Event::DeviceGone(_) => {}
         }
     }

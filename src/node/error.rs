@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::str::FromStr;
 
-use overlay::JoinError;
+use node::JoinError;
 use wire::InviteError;
 use wire::enrolment::EnrolmentRefusal;
 
@@ -119,7 +119,7 @@ impl Error {
         }
     }
 
-    pub(super) fn of_command(error: overlay::CommandError) -> Self {
+    pub(super) fn of_command(error: node::CommandError) -> Self {
         Self::of_call(error.into())
     }
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay::WhoIs;
+use node::WhoIs;
 use wire::user::Owner;
 use wire::{Claims, Name};
 
@@ -122,7 +122,7 @@ pub(super) async fn whois(control: &Control, address: IpAddr) -> Result<Identity
 mod tests {
     use std::net::Ipv6Addr;
 
-    use overlay::ZoneGuest;
+    use node::ZoneGuest;
     use wire::{GuestKey, NodeId};
 
     use super::*;

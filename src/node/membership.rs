@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use overlay::InviteRequest;
+use node::InviteRequest;
 use platform::clock;
 use wire::Name;
 use wire::invite::InviteRole;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay::{HealthCheck, NameStatus, PublishedService, Sharing};
+use node::{HealthCheck, NameStatus, PublishedService, Sharing};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use wire::Name;
@@ -190,7 +190,7 @@ impl Node {
 
 /// Whether our instance is listed under `name`. If it is not and there is no error, the node waits
 /// for its peers.
-fn check_name(node: &overlay::Node, name: &Name) -> Result<bool> {
+fn check_name(node: &node::Node, name: &Name) -> Result<bool> {
     let zone = node.naming().zone();
     let mut instances = zone
         .services

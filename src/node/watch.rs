@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use overlay::Zone;
+use node::Zone;
 use tokio::sync::broadcast::error::RecvError;
 use wire::Name;
 
@@ -99,7 +99,7 @@ fn instances(zone: &Zone, name: &Name) -> Vec<Instance> {
         .get(name)
         .into_iter()
         .flat_map(|service| service.healthy());
-    let instance = |instance: &overlay::Instance| Instance {
+    let instance = |instance: &node::Instance| Instance {
         node: instance.node_name.to_string(),
         id: instance.node.to_string(),
         address: (instance.v4, instance.port).into(),

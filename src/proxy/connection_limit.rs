@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use overlay::Routes;
+use node::Routes;
 use wire::limiter::{self, Quota};
 
 use super::limits::ClientLimits;

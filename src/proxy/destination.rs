@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
-use overlay::Target;
+use node::Target;
 use tokio::io::AsyncWriteExt;
 use wire::service::Protocol;
 

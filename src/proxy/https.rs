@@ -18,7 +18,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use overlay::ServicePolicy;
+use node::ServicePolicy;
 use policy::Filter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};

@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use overlay::Zone;
-use overlay::fastpath::GUEST_MTU;
+use fastpath::GUEST_MTU;
+use node::Zone;
 use platform::device::Device;
 use platform::nat64::{DISCOVERY_NAME, unmask};
 use platform::vwire::Surroundings;

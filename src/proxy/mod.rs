@@ -54,7 +54,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use overlay::{PublishedService, Tables, Target};
+use node::{PublishedService, Tables, Target};
 use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
 use platform::underlay::Bridge;

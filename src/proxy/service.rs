@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use overlay::{PublishedService, Target};
+use node::{PublishedService, Target};
 use platform::proxy::{self, Obstacle, obstacle};
 use wire::service::Protocol;
 

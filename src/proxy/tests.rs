@@ -5,7 +5,7 @@ use std::net::{Ipv6Addr, Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use overlay::{HealthCheck, Sharing, Zone, ZoneNode};
+use node::{HealthCheck, Sharing, Zone, ZoneNode};
 use wire::NodeId;
 
 use super::limits::{ASSOCIATIONS_PER_SOURCE_MAX, ClientLimits};

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use overlay::{Host, Target, Zone, machine_address};
+use node::{Host, Target, Zone, machine_address};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use wire::service::Protocol;

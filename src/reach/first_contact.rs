@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-use overlay::Remote;
+use node::Remote;
 use wire::address::is_internet;
 
 use super::limits::{CONTACTS_MAX, HOLE_LIFE};

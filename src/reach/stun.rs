@@ -16,9 +16,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-pub use overlay::stun::request;
-use overlay::stun::{HEADER_LENGTH, is_request};
-pub(crate) use overlay::stun::{looks_like_stun, response_transaction};
+pub use node::stun::request;
+use node::stun::{HEADER_LENGTH, is_request};
+pub(crate) use node::stun::{looks_like_stun, response_transaction};
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
 use stun_rs::{

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::dns::{Dns, Domain, Forwarding, loopback_address};
 use arc_swap::ArcSwap;
-use overlay::{Zone, ZoneNode};
+use node::{Zone, ZoneNode};
 use rustix::mount::mount_bind;
 use wire::{NetworkId, NodeId};
 

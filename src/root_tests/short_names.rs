@@ -92,7 +92,7 @@ impl Network {
         Self::start(zone, plan(index, &[OURS, LOOPBACK])).await
     }
 
-    async fn start(zone: overlay::Zone, mut plan: ResolverPlan) -> Self {
+    async fn start(zone: node::Zone, mut plan: ResolverPlan) -> Self {
         let (v4, v6) = world::RANGES;
         let domain = Domain::new(
             &zone.network,
@@ -348,7 +348,7 @@ fn two_networks_both_have_their_names() {
         let tun = join_mesh(&netlink).await;
         let lan = Lan::start();
         let home = Network::home(tun.index()).await;
-        let mut zone = overlay::Zone::empty("work".parse().unwrap(), wire::NodeId([1; 32]));
+        let mut zone = node::Zone::empty("work".parse().unwrap(), wire::NodeId([1; 32]));
         world::add_node(&mut zone, "desk", 7);
         let work = Network::start(
             zone,

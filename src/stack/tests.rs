@@ -73,7 +73,7 @@ fn take(device: &StackDevice) -> Vec<Vec<u8>> {
     let mut packets = vec![];
     if let Ok((offload, length)) = device.recv(&mut buffer) {
         let packet = &mut buffer[OFFLOAD_LENGTH..][..length];
-        overlay::fastpath::whole_packets(offload, packet, |packet| packets.push(packet.to_vec()));
+        fastpath::whole_packets(offload, packet, |packet| packets.push(packet.to_vec()));
     }
     assert!(packets.iter().all(|packet| packet.len() <= 1400));
     packets

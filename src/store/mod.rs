@@ -34,7 +34,7 @@ pub(crate) use remains::Fate;
 pub use survey::{Found, survey};
 
 /// Maximum content of a file, in bytes. No file is larger than a full ledger.
-pub(crate) const CONTENT_SIZE_MAX: usize = overlay::state::LEDGER_FILE_SIZE_MAX;
+pub(crate) const CONTENT_SIZE_MAX: usize = node::state::LEDGER_FILE_SIZE_MAX;
 /// Extension of all state files. [`StateDirectory::wipe`] recognises them by it, even if their
 /// content is damaged.
 const EXTENSION: &str = ".state";

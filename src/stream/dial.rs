@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use futures_util::future::select_ok;
-use overlay::StreamAddress;
+use node::StreamAddress;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use wire::{Candidate, HostPort};

@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::net::SocketAddr;
 
 use futures_util::StreamExt;
-use overlay::StreamAddress;
+use node::StreamAddress;
 use tokio::io::{join, sink};
 use tokio_tungstenite::tungstenite::protocol::Role;
 

@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
-use overlay::StreamAddress;
+use node::StreamAddress;
 use tokio::sync::mpsc;
 
 use crate::reach::uplinks::Uplinks;

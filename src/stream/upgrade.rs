@@ -8,7 +8,7 @@
 use std::io;
 use std::net::IpAddr;
 
-use overlay::StreamAddress;
+use node::StreamAddress;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::error::ProtocolError::{WrongHttpMethod, WrongHttpVersion};

@@ -1,8 +1,8 @@
 //! From the network to the ports: decrypts a batch, joins consecutive segments, and writes them
 //! before it reads the next batch.
 
-use overlay::fastpath::{Coalescer, Inbound, inbound};
-use overlay::{DropReason, Port, Remote, SocketId, Tables};
+use fastpath::{Coalescer, Inbound, inbound};
+use node::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
 use wire::datagram::is_measure;
 use wire::offload::Offload;
@@ -226,7 +226,7 @@ impl<D: Device> Worker<D> {
     pub(super) fn write<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) {
         let written = if offload != Offload::NONE && self.device.offloads() == Offloads::None {
             let mut packet = parts.flatten().copied().collect::<Vec<u8>>();
-            overlay::fastpath::complete(offload, &mut packet);
+            fastpath::complete(offload, &mut packet);
             self.device
                 .send(Offload::NONE, std::iter::once(&packet[..]))
         } else {

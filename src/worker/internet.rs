@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
-use overlay::fastpath::whole_packets;
-use overlay::{DropReason, Port, Tables, Zone};
+use fastpath::whole_packets;
+use node::{DropReason, Port, Tables, Zone};
 use platform::device::Device;
 use wire::icmp::Unreachable;
 use wire::offload::Offload;

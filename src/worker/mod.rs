@@ -33,10 +33,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
-use overlay::fastpath::{
-    Arrival, Backlog, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput,
-};
-use overlay::{DropReason, Drops, Node, Port, Remote, Tables};
+use fastpath::{Arrival, Backlog, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
+use node::{DropReason, Drops, Node, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::io::ErrorKind::{Interrupted, InvalidInput, WouldBlock};
 use std::sync::atomic::Ordering::Relaxed;
 
-use overlay::fastpath::SegmentBatch;
-use overlay::{DropReason, Remote};
+use fastpath::SegmentBatch;
+use node::{DropReason, Remote};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::{Buffers, READ_BYTES_MAX, READS_MAX, Sending, Shared, ToNode, Worker};

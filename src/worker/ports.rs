@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 use std::ops::Range;
 
-use overlay::fastpath::{
+use fastpath::{
     Coalescer, Opened, Outbound, SegmentBatch, for_guest, outbound, outbound_copy, sum,
     whole_packets,
 };
-use overlay::{DropReason, Port, Remote, Tables};
+use node::{DropReason, Port, Remote, Tables};
 use wire::icmp::{self, Unreachable};
 use wire::offload::Offload;
 use wire::packet::Packet;

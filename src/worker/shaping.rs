@@ -8,8 +8,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use overlay::Drops;
-use overlay::fastpath::{Arrival, Deliveries, Queued, Shaper};
+use fastpath::{Arrival, Deliveries, Queued, Shaper};
+use node::Drops;
 
 use super::{Buffers, READ_BYTES_MAX, ToNode, Worker};
 use crate::sync::lock;

@@ -1,8 +1,8 @@
 //! Datagrams that arrive over TCP. The control thread runs the fast path for them, and the first
 //! worker writes their packets.
 
-use overlay::fastpath::{Inbound, SlowInput, inbound};
-use overlay::{DropReason, Remote};
+use fastpath::{Inbound, SlowInput, inbound};
+use node::{DropReason, Remote};
 
 use super::{Shared, ToWorker};
 

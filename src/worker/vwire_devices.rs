@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use overlay::{Port, VwireEnd};
+use node::{Port, VwireEnd};
 use wire::record::GUESTS_MAX;
 
 use crate::sync::lock;

@@ -2,8 +2,8 @@
 
 use std::iter::once;
 
-use overlay::fastpath::{Outbound, SegmentBatch, outbound_vwire};
-use overlay::{DropReason, Port, Tables, VwireEnd};
+use fastpath::{Outbound, SegmentBatch, outbound_vwire};
+use node::{DropReason, Port, Tables, VwireEnd};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::vwire_devices::{Attached, Target};

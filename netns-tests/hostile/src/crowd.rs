@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 
 use ledger::{Admission, Cause, Decision, Item, Keys, Ledger, Scope, Statement};
-use overlay::Identity;
-use overlay::state::{Network, decode_ledger};
+use node::Identity;
+use node::state::{Network, decode_ledger};
 use wire::invite::{InviteRole, Terms};
 use wire::policy::CompressedFiles;
 use wire::secret::sha256;

@@ -1,6 +1,6 @@
 //! A malicious member, for tests against unmodified nodes.
 //!
-//! [`Hostile::join`] enrols with a real invite and runs the real `overlay::Node` on the caller's
+//! [`Hostile::join`] enrols with a real invite and runs the real `node::Node` on the caller's
 //! socket, without a TUN. Its sessions are genuine, so every node regards it as a normal member. In
 //! addition, it can do what no node would do:
 //!
@@ -18,11 +18,11 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use overlay::fastpath::{self, Inbound, SlowInput};
-use overlay::limits::REKEY_AFTER;
-use overlay::state::{Contact, Leases, Network};
-use overlay::x509::Key;
-use overlay::{Identity, JoinOutput, Joiner, Node, Output, Params, PeerView, Remote, Tables};
+use fastpath::{Inbound, SlowInput};
+use node::limits::REKEY_AFTER;
+use node::state::{Contact, Leases, Network};
+use node::x509::Key;
+use node::{Identity, Io, JoinOutput, Joiner, Node, Output, Params, PeerView, Remote, Tables};
 use ring::rand::{SecureRandom, SystemRandom};
 use wire::control::Message;
 use wire::handshake::Suite;
@@ -175,7 +175,7 @@ impl Hostile {
         while self
             .peers()
             .iter()
-            .filter(|peer| peer.state == overlay::PeerState::Connected)
+            .filter(|peer| peer.state == node::PeerState::Connected)
             .count()
             < count
         {
@@ -216,8 +216,8 @@ impl Hostile {
     fn poll(&mut self) {
         loop {
             match self.node.poll_output(Instant::now()) {
-                Output::Transmit { remote, bytes, .. }
-                | Output::TransmitWhole { remote, bytes, .. } => {
+                Output::Io(Io::Transmit { remote, bytes, .. })
+                | Output::Io(Io::TransmitWhole { remote, bytes, .. }) => {
                     self.transmit(remote, &bytes);
                 }
                 Output::Publish(tables) => self.tables = tables,
@@ -228,17 +228,17 @@ impl Hostile {
                     self.deadline = deadline;
                     return;
                 }
-                Output::InterfaceMtu(_)
-                | Output::Dial(_)
-                | Output::CloseStream(_)
-                | Output::OpenSockets { .. }
-                | Output::CloseSockets { .. }
-                | Output::Beacon(_)
-                | Output::Dht(_)
-                | Output::Release(_)
+                Output::Io(Io::InterfaceMtu(_))
+                | Output::Io(Io::Dial(_))
+                | Output::Io(Io::CloseStream(_))
+                | Output::Io(Io::OpenSockets { .. })
+                | Output::Io(Io::CloseSockets { .. })
+                | Output::Io(Io::Beacon(_))
+                | Output::Io(Io::Dht(_))
+                | Output::Io(Io::Release(_))
                 | Output::Broadcast { .. }
-                | Output::Unreachable { .. }
-                | Output::PingDone { .. }
+                | Output::Io(Io::Unreachable { .. })
+                | Output::Io(Io::PingDone { .. })
                 | Output::Answered { .. }
                 | Output::Addresses(_)
                 | Output::Guests(_)
@@ -355,9 +355,9 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
     Params {
         identity: identity.clone(),
         network: network.clone(),
-        ledger: overlay::state::StoredLedger::default(),
+        ledger: node::state::StoredLedger::default(),
         invites: vec![],
-        records: overlay::state::StoredRecords::default(),
+        records: node::state::StoredRecords::default(),
         contacts,
         published_services: vec![],
         guests: vec![],
@@ -368,11 +368,11 @@ fn params(identity: &Identity, network: &Network, contacts: Vec<Contact>) -> Par
         rekey_after: REKEY_AFTER,
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: Revisions::OURS,
-        hop: overlay::HopParams::default(),
-        exit: overlay::ExitParams::default(),
+        hop: node::HopParams::default(),
+        exit: node::ExitParams::default(),
         full_replication_max: RECORDS_MAX,
-        streams: overlay::DialStreams::Never,
-        mtu_max: overlay::MTU_MAX,
+        streams: node::DialStreams::Never,
+        mtu_max: node::MTU_MAX,
         test_port: 1,
         seed: entropy(),
         unix_s: unix_s(),

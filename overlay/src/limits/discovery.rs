@@ -26,9 +26,6 @@ pub const ADDRESS_RECORD_URGENT_RETRY: Duration = Duration::from_secs(2);
 pub const ADDRESS_RECORD_URGENT_TIME: Duration = Duration::from_secs(30);
 /// An address record without new addresses triggers these initiations at most this often.
 pub const ADDRESS_RECORD_URGENT_PAUSE: Duration = Duration::from_secs(60);
-/// If the latest address record of a node is dated further in the future than this, in seconds, it
-/// does not block older ones: the node's clock was wrong.
-pub const CLOCK_SKEW_S: u64 = 3600;
 /// Pauses between attempts to find a node. The last one repeats.
 pub const SEARCH_PAUSES: [Duration; 5] = [
     Duration::from_secs(5),
@@ -63,15 +60,6 @@ pub const DHT_LOOKUP_TIME: Duration = Duration::from_secs(30);
 /// Interval at which DHT nodes are asked for our reflexive address. That also keeps a NAT's mapping
 /// open, which lasts only 30 s on the worst devices.
 pub const DHT_PING_INTERVAL: Duration = Duration::from_secs(25);
-/// A joiner starts to use the DHT after this long without a reply, which is longer than most round
-/// trips.
-pub const JOINER_DHT_AFTER: Duration = Duration::from_millis(400);
-/// A joiner that has entered the DHT gives up after this long: a round of the slowest listener's
-/// polls, and a meeting.
-pub const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same while a call has no answer, if the invite has expired by the joiner's clock. That clock
-/// may be fast, and 95 of 100 calls are answered by then.
-pub const RENDEZVOUS_TIMEOUT_EXPIRED: Duration = Duration::from_secs(20);
 /// A peer is absent after this long without an answer and without a reason to expect one. By then
 /// it has ignored six initiations.
 pub const ABSENT_AFTER: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@ use crate::limits::{
     EXCHANGE_TIME, IDLE_REKEY_AFTER, OTHER_SESSIONS_MAX, REJECT_AFTER, REKEY_AFTER,
     RESPONDER_REKEY_DELAY,
 };
-use crate::session::{Role, Session};
+use fastpath::session::{Role, Session};
 use nat::Traffic;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use hopmesh::engine::CallError;
 use hopmesh::engine::{Driver, Pending};
-use overlay::{CommandError, Node};
+use node::{CommandError, Node};
 use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;

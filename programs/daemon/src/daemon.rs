@@ -8,7 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use cmdline::configuration::ConfigFile;
 use hopmesh::engine::{self, Driver, Event, Extension, Shutdown, speedtest};
-use overlay::{InviteRequest, RegoRequest, View};
+use node::{InviteRequest, RegoRequest, View};
 use platform::clock;
 use platform::descriptor_store::Inherited;
 use platform::paths::CALLER_FOLDERS;

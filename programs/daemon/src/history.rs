@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::Driver;
-use overlay::PeerState;
+use node::PeerState;
 
 use crate::grpc::{self, convert::milliseconds};
 

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::Driver;
-use overlay::{LoginOutcome, LoginTask, LoginWork};
+use node::{LoginOutcome, LoginTask, LoginWork};
 use platform::clock;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use overlay::{Node, PeerState};
+use node::{Node, PeerState};
 use platform::clock;
 use platform::notify::Notifier;
 

@@ -11,6 +11,10 @@ use wire::policy::PolicyFiles;
 
 /// The name of the document with the rules.
 pub const RULES: &str = "access.toml";
+/// The file of the policy that switches broadcast on.
+pub const BROADCAST_FILE: &str = "broadcast";
+/// Its trimmed text. Any other means off, so that a later revision can add restrictions.
+pub const BROADCAST_ON: &str = "on";
 
 /// Precedes the name of a file in that of the note about its conflict.
 const CONFLICT: &str = "conflict in ";

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use config::HostPort;
 use mainline::Testnet;
-use overlay::{DhtEvent, DhtRequest};
+use node::{DhtEvent, DhtRequest};
 use tokio::net::UdpSocket;
 
 use super::{Dht, Settings};
@@ -86,7 +86,7 @@ impl Client {
             .expect("the event must arrive in time")
     }
 
-    async fn enter(&mut self) -> overlay::DhtState {
+    async fn enter(&mut self) -> node::DhtState {
         self.until(|event| match event {
             DhtEvent::State(state) if state.is_entered => Some(state),
             _ => None,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::rdata::{HINFO, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use overlay::Instance;
+use node::Instance;
 use wire::NodeId;
 
 use super::entry::Entry;

@@ -1,7 +1,7 @@
 //! Finds what a name stands for in the zone, independently of the requested record type.
 
 use hickory_proto::rr::Name;
-use overlay::{Instance, ZoneGuest, ZoneNode, ZoneService};
+use node::{Instance, ZoneGuest, ZoneNode, ZoneService};
 use platform::host::SHORT_NAMES_LABEL;
 use wire::Shard;
 use wire::service::Protocol;

@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use hickory_proto::rr::Name;
-use overlay::Instance;
+use node::Instance;
 use platform::host::SHORT_NAMES_LABEL;
 
 use super::Authority;

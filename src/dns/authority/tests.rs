@@ -8,7 +8,7 @@ use std::sync::Arc;
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::rdata::PTR;
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
-use overlay::{Instance, Zone};
+use node::{Instance, Zone};
 
 use super::{Answer, Authority, Search};
 use crate::dns::domain::Domain;

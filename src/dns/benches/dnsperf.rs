@@ -77,7 +77,7 @@ fn mirror() -> u16 {
 }
 
 /// The test zone, with many more nodes and services.
-fn zone() -> overlay::Zone {
+fn zone() -> node::Zone {
     let mut zone = world::home();
     for at in 0..NODES {
         world::add_node(&mut zone, &format!("node-{at}"), 1000 + at);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
-use overlay::Instance;
+use node::Instance;
 
 use super::{HEADER_LENGTH, ResponseSummary, Transport, parse};
 use crate::dns::authority::Authority;

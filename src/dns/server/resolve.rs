@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use overlay::Zone;
+use node::Zone;
 use tokio::sync::oneshot;
 
 use super::Server;

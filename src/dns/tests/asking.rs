@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use overlay::Zone;
+use node::Zone;
 use tokio::sync::mpsc;
 
 use super::{Served, ask, hear, laptop, outcome, question, say, world};

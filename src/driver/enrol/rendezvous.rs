@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-use overlay::{DhtRequest, Joiner, Remote, RendezvousParams, SocketId};
+use node::{DhtRequest, Joiner, Remote, RendezvousParams, SocketId};
 use platform::clock;
 use platform::udp::Udp;
 use wire::Candidate;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use overlay::JoinError;
+use node::JoinError;
 use platform::mark::source_towards;
 use wire::Candidate;
 use wire::address::{BlockSize, is_internet};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use overlay::limits::STREAM_PORT;
-use overlay::{Joiner, Remote};
+use node::limits::STREAM_PORT;
+use node::{Joiner, Remote};
 use platform::clock;
 use wire::{Candidate, Endpoint, Invite, StreamUrl};
 

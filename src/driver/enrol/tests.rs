@@ -3,12 +3,13 @@
 use super::*;
 use std::net::UdpSocket;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::JoinHandle;
 use wire::Candidate;
 
-use overlay::fastpath::SlowInput;
-use overlay::{InviteRequest, Node, Output, Params, found};
+use fastpath::SlowInput;
+use node::{InviteRequest, Io, Node, Output, Params, found};
 use wire::handshake::Suite;
 use wire::invite::InviteRole;
 
@@ -91,25 +92,25 @@ pub(crate) fn node(seed: u8) -> Node {
     let params = Params {
         identity,
         network,
-        ledger: overlay::state::StoredLedger::default(),
+        ledger: node::state::StoredLedger::default(),
         invites: vec![],
-        records: overlay::state::StoredRecords::default(),
+        records: node::state::StoredRecords::default(),
         contacts: vec![],
         published_services: vec![],
         guests: vec![],
         app_records: vec![],
-        leases: overlay::state::Leases::default(),
+        leases: node::state::Leases::default(),
         last_seen: vec![],
         legacy: <_>::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![Suite::ChaCha20Poly1305],
         revisions: wire::Revisions::OURS,
         seed: [3; 32],
-        hop: overlay::HopParams::default(),
-        exit: overlay::ExitParams::default(),
+        hop: node::HopParams::default(),
+        exit: node::ExitParams::default(),
         full_replication_max: 1000,
-        streams: overlay::DialStreams::Never,
-        mtu_max: overlay::MTU_MAX,
+        streams: node::DialStreams::Never,
+        mtu_max: node::MTU_MAX,
         test_port: 1,
         unix_s: clock::unix_s(),
     };
@@ -128,31 +129,31 @@ fn answer(node: &mut Node, socket: &UdpSocket) {
     }
     loop {
         match node.poll_output(clock::now()) {
-            Output::Transmit { remote, bytes, .. } => {
+            Output::Io(Io::Transmit { remote, bytes, .. }) => {
                 socket.send_to(&bytes, remote.address().unwrap()).unwrap();
             }
             Output::Persist { ticket, .. } => node.handle_persisted(ticket, true, clock::now()),
             Output::Wait(..) => return,
-            Output::TransmitWhole { .. }
-            | Output::InterfaceMtu(_)
-            | Output::Dial(_)
-            | Output::CloseStream(_)
-            | Output::OpenSockets { .. }
-            | Output::CloseSockets { .. }
+            Output::Io(Io::TransmitWhole { .. })
+            | Output::Io(Io::InterfaceMtu(_))
+            | Output::Io(Io::Dial(_))
+            | Output::Io(Io::CloseStream(_))
+            | Output::Io(Io::OpenSockets { .. })
+            | Output::Io(Io::CloseSockets { .. })
             | Output::Publish(_)
             | Output::Zone(_)
             | Output::AppRecords(_)
             | Output::Routes(_)
             | Output::Found { .. }
-            | Output::Release(_)
+            | Output::Io(Io::Release(_))
             | Output::Broadcast { .. }
-            | Output::Unreachable { .. }
-            | Output::PingDone { .. }
+            | Output::Io(Io::Unreachable { .. })
+            | Output::Io(Io::PingDone { .. })
             | Output::Answered { .. }
             | Output::Addresses(_)
             | Output::Guests(_)
-            | Output::Beacon(_)
-            | Output::Dht(_)
+            | Output::Io(Io::Beacon(_))
+            | Output::Io(Io::Dht(_))
             | Output::Proofs(_)
             | Output::Event(_) => {}
         }
@@ -250,7 +251,7 @@ fn names_do_not_displace_the_addresses_of_an_invite_and_all_are_dialled() {
                 let _closed = tokio::time::timeout(LOOK, tcp.next_event()).await;
             }
         };
-        let dialled = tokio::time::timeout(overlay::limits::ENROLMENT_TIMEOUT, dialling).await;
+        let dialled = tokio::time::timeout(node::limits::ENROLMENT_TIMEOUT, dialling).await;
         assert!(dialled.is_ok(), "the last address must get its turn");
     });
 }

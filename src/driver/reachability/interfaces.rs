@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use overlay::{Node, ShapingParams, SocketId};
+use node::{Node, ShapingParams, SocketId};
 use platform::clock;
 use platform::udp::Udp;
 use problem::Problem;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use overlay::Node;
+use node::Node;
 
 use super::Services;
 use crate::proxy::Names;

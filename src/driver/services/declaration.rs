@@ -1,7 +1,7 @@
 //! Converts the services that the configuration declares.
 
 use anyhow::Context;
-use overlay::{HealthCheck, PublishedService, Sharing, Target};
+use node::{HealthCheck, PublishedService, Sharing, Target};
 use wire::service::Protocol;
 
 /// The value in the configuration that lets every member publish under the same name.

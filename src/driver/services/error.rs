@@ -1,6 +1,6 @@
 //! The categories of errors about services.
 
-use overlay::PublishError;
+use node::PublishError;
 
 use crate::error::{CallError, CallErrorKind};
 use crate::proxy::{DialError, ProxyError};

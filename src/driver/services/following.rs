@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use overlay::{HealthCheck, Node, PublishedService};
+use node::{HealthCheck, Node, PublishedService};
 use platform::clock;
 use platform::host::ClosedPort;
 

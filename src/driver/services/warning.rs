@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay::{HealthCheck, PublishedService, Target};
+use node::{HealthCheck, PublishedService, Target};
 use problem::{Problem, Warning};
 use wire::service::Protocol;
 
@@ -91,7 +91,7 @@ impl Services {
 }
 
 fn is_local(target: &Target) -> bool {
-    matches!(target.host(), overlay::Host::Name(name) if name == "localhost")
+    matches!(target.host(), node::Host::Name(name) if name == "localhost")
 }
 
 /// Warns if the application of an HTTPS service runs on this machine, and leaves its port at

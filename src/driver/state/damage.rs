@@ -10,8 +10,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use overlay::Identity;
-use overlay::state::{self, StateError, StateFile, StoredLedger};
+use node::Identity;
+use node::state::{self, StateError, StateFile, StoredLedger};
 use wire::NetworkId;
 
 use super::store_file;

@@ -1,7 +1,7 @@
 //! The conversion of the state of versions 0.1 and 0.2.
 
 use anyhow::Result;
-use overlay::state::{self, Legacy, Network, StateFile, StoredLedger};
+use node::state::{self, Legacy, Network, StateFile, StoredLedger};
 
 use super::damage::load_precious;
 use super::store_file;

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use overlay::state::StoredLedger;
+use node::state::StoredLedger;
 
 use super::*;
 use crate::error::CallError;

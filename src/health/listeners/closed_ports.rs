@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use overlay::{Host, PublishedService};
+use node::{Host, PublishedService};
 use platform::host::ClosedPort;
 use platform::listeners::ServerSocket;
 use wire::service::Protocol;

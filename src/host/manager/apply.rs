@@ -7,7 +7,7 @@ use crate::host::RequestError;
 use crate::host::desired::{Desired, Stage};
 use crate::host::exit::Choice;
 use crate::store::StateDirectory;
-use overlay::{HostAddresses, Node};
+use node::{HostAddresses, Node};
 use platform::clock;
 use platform::host::{HostState, Zone};
 use problem::Problem;

@@ -6,7 +6,7 @@ use crate::host::RequestError;
 use crate::host::exit::Choice;
 use crate::host::name_service::{self};
 use crate::store::StateDirectory;
-use overlay::{ExitChoice, Node};
+use node::{ExitChoice, Node};
 use platform::host::{Feature, everything};
 use platform::listeners::{self, IncomingConnection};
 use std::net::SocketAddr;

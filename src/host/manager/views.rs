@@ -7,7 +7,7 @@ use crate::host::dns_entries::DnsEntryView;
 use crate::host::exit::Choice;
 use crate::host::name_service::NameServiceView;
 use ipnet::IpNet;
-use overlay::Node;
+use node::Node;
 use platform::firewall::Needs;
 use problem::Problem;
 use std::net::IpAddr;

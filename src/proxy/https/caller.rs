@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use overlay::Zone;
+use node::Zone;
 use wire::NodeId;
 use wire::user::Owner;
 
@@ -54,7 +54,7 @@ impl Caller {
 mod tests {
     use std::net::Ipv6Addr;
 
-    use overlay::{ZoneGuest, ZoneNode};
+    use node::{ZoneGuest, ZoneNode};
     use wire::Name;
 
     use super::*;

@@ -1,6 +1,6 @@
 //! Nodes in virtual time: seeded networks with delay, loss, duplication, reordering and partitions.
 //!
-//! A [`World`] contains simulated machines, which run the same `overlay::Node` as the daemon, and a
+//! A [`World`] contains simulated machines, which run the same `node::Node` as the daemon, and a
 //! simulated network. Time is virtual and randomness is seeded, so every run can be repeated. After
 //! each step, the World checks its invariants. [`scenario::run`] creates a World, disturbs it,
 //! heals it, and checks that all machines are connected again. [`meeting`] times how two machines

@@ -2,11 +2,11 @@
 
 use crate::underlay::Realm;
 use dht::session::Session;
-use overlay::SocketId;
-use overlay::limits::REKEY_AFTER;
-use overlay::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
-use overlay::state::{StoredLedger, StoredRecords, decode_ledger};
-use overlay::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
+use node::SocketId;
+use node::limits::REKEY_AFTER;
+use node::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
+use node::state::{StoredLedger, StoredRecords, decode_ledger};
+use node::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -40,7 +40,7 @@ pub struct Up {
     pub(crate) node: Node,
     pub(crate) tables: Arc<Tables>,
     pub(crate) drops: Arc<Drops>,
-    pub(crate) shaper: overlay::fastpath::Shaper,
+    pub(crate) shaper: fastpath::Shaper,
     /// Number of packets that the Node has staged, counted from outside.
     pub(crate) staged: usize,
 }
@@ -376,10 +376,10 @@ impl Machine {
             legacy: <_>::default(),
             revisions: Revisions::OURS,
             full_replication_max: self.full_replication_max,
-            hop: overlay::HopParams::default(),
-            exit: overlay::ExitParams::default(),
-            streams: overlay::DialStreams::Never,
-            mtu_max: overlay::MTU_MAX,
+            hop: node::HopParams::default(),
+            exit: node::ExitParams::default(),
+            streams: node::DialStreams::Never,
+            mtu_max: node::MTU_MAX,
             test_port: self.addresses.first().map_or(0, |own| test_port(*own)),
             seed,
             unix_s,

@@ -17,7 +17,7 @@ use crate::network::Conditions;
 use crate::random::Random;
 use crate::scenario::{Failure, is_together};
 use crate::world::{Violation, World, any_member};
-use overlay::{HealthCheck, NameStatus, OwnershipBasis, PublishedService, Sharing, Zone};
+use node::{HealthCheck, NameStatus, OwnershipBasis, PublishedService, Sharing, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -10,8 +10,8 @@ use crate::machine::{Activity, MachineState};
 use crate::network::Conditions;
 use crate::random::Random;
 use crate::world::{Family, Violation, World, any_member};
-use overlay::JoinError;
-use overlay::View;
+use node::JoinError;
+use node::View;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 pub use together::{apart, is_together};
@@ -171,7 +171,7 @@ impl Scenario {
             } else {
                 InviteRole::Member
             };
-            let request = overlay::InviteRequest {
+            let request = node::InviteRequest {
                 role,
                 ..any_member()
             };

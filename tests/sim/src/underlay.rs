@@ -14,7 +14,7 @@ mod index;
 use crate::machine::Machine;
 use crate::nat::{Behaviour, Kind, Nat};
 use index::Index;
-use overlay::SocketId;
+use node::SocketId;
 use std::cell::OnceCell;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Instant;

@@ -33,7 +33,7 @@ use crate::random::Random;
 use crate::secrets::Secrets;
 use crate::trace::Trace;
 use crate::underlay::{Transit, Underlay};
-use overlay::fastpath::SegmentBatches;
+use fastpath::SegmentBatches;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! An idle node seldom wakes, spends little on peers that are off, and still finds them at once
 //! when they return. `--nocapture` prints the figures.
 
-use overlay::PeerState;
+use node::PeerState;
 use sim::nat::Kind;
 use sim::{Activity, World, any_member};
 use std::time::Duration;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cap::Cap;
 use hostile::crowd::{Crowd, grow};
-use overlay::state::StateFile;
+use node::state::StateFile;
 use sim::World;
 use sim::nat::Kind;
 

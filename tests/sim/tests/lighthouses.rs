@@ -2,8 +2,8 @@
 
 mod election;
 
-use overlay::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
-use overlay::{ExitParams, HopParams, InviteRequest, Node};
+use node::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
+use node::{ExitParams, HopParams, InviteRequest, Node};
 use sim::nat::Kind;
 use sim::{Conditions, Family, World, any_member};
 use std::collections::BTreeSet;
@@ -107,7 +107,7 @@ fn is_connected(world: &World, from: usize, to: usize) -> bool {
     let peers = world.view(from).unwrap().peers;
     peers
         .iter()
-        .any(|peer| peer.node == id && peer.state == overlay::PeerState::Connected)
+        .any(|peer| peer.node == id && peer.state == node::PeerState::Connected)
 }
 
 /// Two leaves behind NATs that have no session with each other.

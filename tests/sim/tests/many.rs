@@ -2,7 +2,7 @@
 //! partitioned, and 20 % of the datagrams are lost. Half a minute after healing, every node must
 //! reach every other node.
 
-use overlay::Node;
+use node::Node;
 use sim::nat::Kind;
 use sim::{Conditions, Home, World, any_member};
 use std::time::{Duration, Instant};

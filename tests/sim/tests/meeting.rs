@@ -1,7 +1,7 @@
 //! Two machines meet through a DHT that is as bad as the public one may be. `cargo xtask bench
 //! meeting` runs the same cases with many more seeds.
 
-use overlay::PeerState;
+use node::PeerState;
 use sim::meeting::{Access, CASES, Pair, percentile};
 use sim::nat::Kind;
 use sim::{Activity, Conditions, Realm, World, any_member};

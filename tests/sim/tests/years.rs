@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use ledger::Ledger;
-use overlay::state::StateFile;
-use overlay::{CommandError, Identity, Node};
+use node::state::StateFile;
+use node::{CommandError, Identity, Node};
 use sim::nat::Kind;
 use sim::{Disk, World, any_member};
 use wire::Name;

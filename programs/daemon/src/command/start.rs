@@ -12,7 +12,7 @@ use cmdline::ready::{self, Change, Prepared};
 use cmdline::{Context, Failure, input};
 use futures_util::TryFutureExt;
 use hopmesh::engine::{Launch, offline};
-use overlay::LoginMethod;
+use node::LoginMethod;
 use platform::advice::{ROOT, WITH_PRIVILEGES};
 use platform::host::Ending;
 use platform::{file, process, service};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use data_encoding::HEXUPPER;
-use overlay::{CertificateError, Node};
+use node::{CertificateError, Node};
 use pem::{EncodeConfig, LineEnding, Pem};
 use platform::clock;
 use ring::digest::{SHA256, digest};

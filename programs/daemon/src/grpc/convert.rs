@@ -148,8 +148,8 @@ mod tests {
     fn only_an_error_that_needs_the_root_key_is_marked() {
         let is_marked = |error| status(error).metadata().contains_key(api::NEEDS_ROOT_KEY);
 
-        assert!(is_marked(overlay::CommandError::NotRoot));
-        assert!(!is_marked(overlay::CommandError::NotAdmin));
+        assert!(is_marked(node::CommandError::NotRoot));
+        assert!(!is_marked(node::CommandError::NotAdmin));
     }
 
     #[test]

@@ -8,7 +8,7 @@ mod status;
 use std::time::Duration;
 
 use hopmesh::engine::Driver;
-use overlay::{CommandError, Selected};
+use node::{CommandError, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 

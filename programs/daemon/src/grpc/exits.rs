@@ -1,8 +1,8 @@
 //! The `Exits` service of the API.
 
 use hopmesh::engine::{Driver, ExitSelection, Report, Split};
-use overlay::limits::EXITS_MAX;
-use overlay::{ExitChoice, ExitState, ExitView, Node, Selected};
+use node::limits::EXITS_MAX;
+use node::{ExitChoice, ExitState, ExitView, Node, Selected};
 use platform::clock;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};

@@ -7,10 +7,10 @@ mod renewal;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use fastpath::GUEST_MTU;
 use hopmesh::engine::Driver;
-use overlay::fastpath::GUEST_MTU;
-use overlay::state::StateFile;
-use overlay::{GuestRequest, HostedGuest, RouteState, RouteView, ZoneGuest};
+use node::state::StateFile;
+use node::{GuestRequest, HostedGuest, RouteState, RouteView, ZoneGuest};
 use platform::clock;
 use platform::host::everything;
 use tonic::{Request, Response, Status};

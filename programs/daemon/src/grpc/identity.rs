@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use hopmesh::engine::Callers;
-use overlay::{Node, WhoIs};
+use node::{Node, WhoIs};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 use wire::service::Protocol;
@@ -66,9 +66,7 @@ async fn proxied_caller(
 
 fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
     let found = node.naming().who_is(address).ok_or_else(|| {
-        if let Err(blocked @ overlay::CommandError::Suspended(_)) =
-            node.select(&address.to_string())
-        {
+        if let Err(blocked @ node::CommandError::Suspended(_)) = node.select(&address.to_string()) {
             return Status::not_found(blocked.to_string());
         }
         let [v4, v6] = node.claims().network_prefixes();
@@ -113,7 +111,7 @@ fn reply(found: WhoIs, own: NodeId) -> api::WhoIsReply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use overlay::{Identity, ZoneGuest, found};
+    use node::{Identity, ZoneGuest, found};
 
     #[test]
     fn a_node_has_its_claims_and_a_guest_only_its_host() {

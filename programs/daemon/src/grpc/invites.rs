@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, Granted, InviteRequest, InviteState, InviteView, Node, PeerState};
+use node::{CommandError, Granted, InviteRequest, InviteState, InviteView, Node, PeerState};
 use platform::clock;
 use tonic::Status;
 use wire::invite::InviteRole;

@@ -1,6 +1,6 @@
 //! The ledger, as a log of events.
 
-use overlay::log::{Asker, Log, LogEvent};
+use node::log::{Asker, Log, LogEvent};
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 
@@ -82,7 +82,7 @@ fn event(event: LogEvent) -> api::LogEvent {
 
 #[cfg(test)]
 mod tests {
-    use overlay::log::Action;
+    use node::log::Action;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Lists all nodes and guests, and changes the roles of nodes.
 
-use overlay::{Action, CommandError, MachineDetails, MachineView, Node, RoleChange};
+use node::{Action, CommandError, MachineDetails, MachineView, Node, RoleChange};
 use platform::clock;
 use tonic::{Request, Response, Status};
 

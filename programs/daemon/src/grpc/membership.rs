@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::{Driver, Effect, Rotated};
-use overlay::state::StateFile;
-use overlay::{AdmissionView, CommandError, InviteRequest, Node, Selected};
+use node::state::StateFile;
+use node::{AdmissionView, CommandError, InviteRequest, Node, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;

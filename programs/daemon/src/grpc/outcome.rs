@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use hopmesh::engine::Effect;
 use hyper::header::HeaderValue;
-use overlay::Node;
+use node::Node;
 use tonic::{Code, Status};
 
 use crate::control::GrpcFuture;

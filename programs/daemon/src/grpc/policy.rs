@@ -10,8 +10,8 @@ mod grants;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use overlay::limits::REGO_PAIRS_MAX;
-use overlay::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
+use node::limits::REGO_PAIRS_MAX;
+use node::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
 use platform::clock;
 use policy::files::{self, RULES};
 use policy::{Document, Explanation, History, Inventory, Ports, Prospects, Resource, Table};
@@ -218,7 +218,7 @@ impl api::policy_server::Policy for ControlThread {
 
         for tag in remove.clone() {
             let description = format!("tag {tag}");
-            let exists = move |node: &overlay::Node| {
+            let exists = move |node: &node::Node| {
                 let machines = node.access().inventory().machines;
                 machines.iter().any(|machine| machine.tags.contains(&tag))
             };
@@ -427,7 +427,7 @@ async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, us
 /// closed for it.
 fn with_inbound_filter(
     reply: api::AllowedReply,
-    node: &overlay::Node,
+    node: &node::Node,
     to: &str,
     ports: Option<Ports>,
 ) -> api::AllowedReply {

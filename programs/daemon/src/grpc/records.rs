@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use api::RecordChangeKind;
 use futures_util::stream::{iter, try_unfold};
 use hopmesh::engine::{CallError, CallErrorKind, Driver, Effect};
-use overlay::state::StateFile;
-use overlay::{AppRecord, AppRecordError, AppRecords, Node};
+use node::state::StateFile;
+use node::{AppRecord, AppRecordError, AppRecords, Node};
 use platform::clock;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio::sync::watch;
@@ -44,7 +44,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// and the next snapshot may take another second.
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which a watch looks its name up again. The Node keeps the records of a name for 30 s
-/// after each lookup (`overlay::limits::LOOKUP_IDLE_TIMEOUT`).
+/// after each lookup (`node::limits::LOOKUP_IDLE_TIMEOUT`).
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latest snapshot, and all later ones. The channel closes when the daemon stops.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use hopmesh::engine::{CallError, Driver};
-use overlay::{CommandError, Dependants, InviteView, Node, Selected, ZoneGuest};
+use node::{CommandError, Dependants, InviteView, Node, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
 use tonic::Status;

@@ -2,7 +2,7 @@
 
 use hopmesh::engine::Network;
 use ipnet::IpNet;
-use overlay::{Node, RouteState, RouteView, RouterView, Selected};
+use node::{Node, RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};
 use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;

@@ -1,6 +1,6 @@
 //! The service `Services` of the API.
 //!
-//! Most answers are views of an [`overlay::Zone`], an immutable snapshot of all names: `zone`
+//! Most answers are views of an [`node::Zone`], an immutable snapshot of all names: `zone`
 //! creates responses from it, and `watch` a stream of changes.
 
 #[cfg(test)]
@@ -12,9 +12,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hopmesh::engine::{Driver, Services, ZoneWatch};
-use overlay::NameStatus::Waiting;
-use overlay::state::StateFile;
-use overlay::{HealthCheck, PublishedService, Sharing, Target, Zone};
+use node::NameStatus::Waiting;
+use node::state::StateFile;
+use node::{HealthCheck, PublishedService, Sharing, Target, Zone};
 use platform::clock;
 use problem::Warning;
 use tonic::{Request, Response, Status};

@@ -4,7 +4,7 @@ mod authority;
 
 use data_encoding::BASE64;
 use hopmesh::engine::Driver;
-use overlay::{CommandError, Granted};
+use node::{CommandError, Granted};
 use platform::accounts::Accounts;
 use platform::clock;
 use policy::ssh::Login;

@@ -5,7 +5,7 @@ mod renewal;
 use std::sync::Arc;
 use std::time::Instant;
 
-use overlay::{CommandError, LoginCommands, Node};
+use node::{CommandError, LoginCommands, Node};
 use platform::clock;
 use policy::sso::{Provider, Workload};
 use tonic::{Request, Response, Status};

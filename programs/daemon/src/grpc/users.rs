@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, Granted, Node, Sso, UserCommands, UserOutcome, UserView};
+use node::{CommandError, Granted, Node, Sso, UserCommands, UserOutcome, UserView};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::Name;

@@ -34,7 +34,7 @@ const ALL_EVALUATIONS: Rate = Rate::per_second(2, 40);
 /// Viewers can ping only while fewer pings than this are unanswered, so that they cannot lock out
 /// root. The rates do not ensure that: a call is counted when it begins, and a client can hold back
 /// its request.
-const PINGS_MAX: usize = overlay::limits::PINGS_MAX / 2;
+const PINGS_MAX: usize = node::limits::PINGS_MAX / 2;
 /// Longest wait for the answer to a viewer's ping.
 const PING_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 

@@ -1,6 +1,6 @@
 //! Counts the events of a node.
 
-use overlay::{Event, Remote};
+use node::{Event, Remote};
 
 /// Counts of one event, by kind of path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::grpc::path_choice;
 use api::Named;
-use overlay::{
+use node::{
     Drops, Handshakes, PathView, PeerState, PeerView, Remote, ShapingFigures, ShapingState,
     TrafficStats, View,
 };

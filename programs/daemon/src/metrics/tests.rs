@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use overlay::{
+use node::{
     DropReason, Drops, Event, Handshakes, Identity, Node, Params, PathView, PeerState, PeerView,
     Remote, View, found,
 };
@@ -42,25 +42,25 @@ pub(crate) fn node_with_seed(seed: u8) -> Node {
             [2; 32],
         ),
         identity,
-        ledger: overlay::state::StoredLedger::default(),
+        ledger: node::state::StoredLedger::default(),
         invites: vec![],
-        records: overlay::state::StoredRecords::default(),
+        records: node::state::StoredRecords::default(),
         contacts: vec![],
         published_services: vec![],
         guests: vec![],
         app_records: vec![],
-        leases: overlay::state::Leases::default(),
+        leases: node::state::Leases::default(),
         last_seen: vec![],
         legacy: <_>::default(),
         rekey_after: Duration::from_secs(120),
         suites: vec![],
         revisions: wire::Revisions::OURS,
         seed: [3; 32],
-        hop: overlay::HopParams::default(),
-        exit: overlay::ExitParams::default(),
+        hop: node::HopParams::default(),
+        exit: node::ExitParams::default(),
         full_replication_max: 1000,
-        streams: overlay::DialStreams::Never,
-        mtu_max: overlay::MTU_MAX,
+        streams: node::DialStreams::Never,
+        mtu_max: node::MTU_MAX,
         test_port: 1,
         unix_s: clock::unix_s(),
     };
@@ -79,10 +79,10 @@ fn peer(view: &View, number: u64) -> PeerView {
         },
         round_trip: Some(Duration::from_millis(25)),
         loss_per_mille: Some(100),
-        shaping: overlay::ShapingView {
-            state: overlay::ShapingState::On(1),
-            diversion: Some(overlay::Diversion::Loss(190)),
-            figures: overlay::ShapingFigures {
+        shaping: node::ShapingView {
+            state: node::ShapingState::On(1),
+            diversion: Some(node::Diversion::Loss(190)),
+            figures: node::ShapingFigures {
                 rate: 5000,
                 stream_rate: 0,
                 loss_ppm: 12_500,

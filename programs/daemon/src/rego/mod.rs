@@ -11,7 +11,7 @@ mod engine;
 use std::process::Stdio;
 use std::time::Duration;
 
-use overlay::RegoRequest;
+use node::RegoRequest;
 use policy::{Grant, Machine, Ports, RegoResult, RegoResults, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use hyper::StatusCode;
+use node::limits::LOGIN_TIMEOUT;
+use node::{LoginOutcome, Tokens};
 use openidconnect::core::{
     CoreClient, CoreDeviceAuthorizationResponse, CoreErrorResponseType, CoreRequestTokenError,
     CoreTokenResponse,
@@ -17,8 +19,6 @@ use openidconnect::{
     OAuth2TokenResponse, PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope,
     TokenResponse,
 };
-use overlay::limits::LOGIN_TIMEOUT;
-use overlay::{LoginOutcome, Tokens};
 use policy::sso::{Claims, Provider};
 use wire::login::{LoginRefusal, REDIRECT_URI};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use node::VerifiedToken;
 use openidconnect::core::CoreIdToken;
-use overlay::VerifiedToken;
 use policy::sso::Workload;
 use wire::Name;
 use wire::login::LoginRefusal;

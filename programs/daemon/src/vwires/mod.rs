@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use hopmesh::engine::Shutdown;
 use hopmesh::engine::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
-use overlay::{GuestRequest, Node};
+use node::{GuestRequest, Node};
 use platform::clock;
 use platform::descriptor_store::Inherited;
 use platform::vwire::VwireDevice;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use hopmesh::engine::vwire_devices::{InternetAccess, slot_of};
-use overlay::{Node, VwirePath};
+use node::{Node, VwirePath};
 use wire::NodeId;
 
 use super::terms::Role;

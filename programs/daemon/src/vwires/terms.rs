@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::WireRole;
 use hopmesh::engine::vwire_devices::InternetAccess;
 use minicbor::{Decode, Encode};
-use overlay::{Guest, VwireEnd};
+use node::{Guest, VwireEnd};
 use platform::entropy;
 use tonic::Status;
 use wire::datagram::VwireAddress;

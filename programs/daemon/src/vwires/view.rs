@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use overlay::fastpath::GUEST_MTU;
+use fastpath::GUEST_MTU;
 use tokio::sync::mpsc;
 use tonic::Status;
 

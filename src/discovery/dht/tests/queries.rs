@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
 
-use overlay::{DhtEvent, DhtRequest};
+use node::{DhtEvent, DhtRequest};
 use wire::rendezvous::{Slot, VALUE_LENGTH_MAX};
 use wire::{NetworkSecret, NodeId};
 

@@ -3,8 +3,8 @@
 mod superpacket;
 
 use crate::{address_record, state, world};
-use overlay::state::{Contact, IssuedInvite, Leases, encode, encode_leases, encode_records};
-use overlay::{OwnAppRecord, PublishedService};
+use node::state::{Contact, IssuedInvite, Leases, encode, encode_leases, encode_records};
+use node::{OwnAppRecord, PublishedService};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::address_record::{AddressRecord, AddressRecordBody};
@@ -1031,7 +1031,7 @@ fn states() -> Vec<Seed> {
     let identity = state::identity();
     let name = |text: &str| text.parse().expect("the literal is valid");
     let range = "10.7.0.0/16".parse().expect("the literal is valid");
-    let network = overlay::found(
+    let network = node::found(
         name("home"),
         name("a"),
         range,
@@ -1075,7 +1075,7 @@ fn states() -> Vec<Seed> {
         sends_identity: false,
     };
     let claim = leases().swap_remove(1).2;
-    let sequence = overlay::Sequence {
+    let sequence = node::Sequence {
         key: claim.key(),
         floor: 1,
     };

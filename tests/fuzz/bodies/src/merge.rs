@@ -7,7 +7,7 @@
 use crate::plain::{
     cut, is_header_right, is_transport_right, parsed, put, sum_header, sum_transport, word,
 };
-use overlay::fastpath::{Coalescer, Joins, Opened, RUN_MAX};
+use fastpath::{Coalescer, Joins, Opened, RUN_MAX};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Range;
@@ -167,7 +167,7 @@ fn coalesce_and_segment(segment_batch: &[Given], joins: Joins) -> Vec<Taken> {
             packet,
             transport,
             is_checksum_offloaded: given.is_checksum_offloaded,
-            port: overlay::Port::Host,
+            port: node::Port::Host,
             link: 0,
         });
     }

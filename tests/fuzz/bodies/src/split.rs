@@ -2,7 +2,7 @@
 //! the original payload.
 
 use crate::plain::{CWR, FIN, PSH, is_header_right, parsed, word};
-use overlay::fastpath::Segmenter;
+use fastpath::Segmenter;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 use wire::transport::{Transport, TransportKind};
 

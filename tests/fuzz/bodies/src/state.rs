@@ -1,10 +1,10 @@
 //! Fuzzes the files of the state directory. Decoded data must encode to the same bytes.
 
-use overlay::state::{
+use node::state::{
     self, Contact, IssuedInvite, Network, decode_leases, decode_records, encode_leases,
     encode_records,
 };
-use overlay::{Identity, OwnAppRecord, PublishedService};
+use node::{Identity, OwnAppRecord, PublishedService};
 
 /// The identity that the network file in the corpus belongs to.
 pub(crate) fn identity() -> Identity {
@@ -38,7 +38,7 @@ pub(crate) fn state(bytes: &[u8]) -> bool {
     if let Ok(records) = state::decode::<OwnAppRecord>(bytes) {
         check(&state::encode(&records));
     }
-    if let Ok(certificates) = wire::cbor::decode::<overlay::SavedCertificates>(bytes) {
+    if let Ok(certificates) = wire::cbor::decode::<node::SavedCertificates>(bytes) {
         check(&state::encode(&certificates));
     }
     if let Ok(stored) = state::decode_ledger(bytes.to_vec()) {

@@ -6,10 +6,11 @@
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
-use overlay::limits::{
+use fastpath::Prefix;
+use membership::open::{AdminAllocation, Applicant, Grant, Places, Settings, Uplinks};
+use node::limits::{
     ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_TARGET,
 };
-use overlay::open::{AdminAllocation, Applicant, Grant, Places, Prefix, Settings, Uplinks};
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;

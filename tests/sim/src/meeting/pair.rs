@@ -3,7 +3,7 @@
 use super::{Access, DAY, MINUTE};
 use crate::nat::{Behaviour, Kind};
 use crate::{Activity, Conditions, Family, Random, Realm, Violation, World};
-use overlay::{InviteRequest, JoinError};
+use node::{InviteRequest, JoinError};
 use problem::Problem;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

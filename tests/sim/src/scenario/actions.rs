@@ -36,7 +36,7 @@ impl Scenario {
     }
 
     /// A running member with such a view, or machine 0 if there is none.
-    pub(super) fn any_running(&mut self, is_wanted: fn(&overlay::View) -> bool) -> usize {
+    pub(super) fn any_running(&mut self, is_wanted: fn(&node::View) -> bool) -> usize {
         let is_wanted = |number: &usize| {
             let view = self.world.view(*number);
             view.is_some_and(|view| is_wanted(&view) && !view.is_revoked)
@@ -78,8 +78,7 @@ impl Scenario {
     fn roam(&mut self) {
         let machine = self.any_machine();
         let founder = self.world.machines()[0].id();
-        let knows_founder =
-            |view: overlay::View| view.peers.iter().any(|peer| peer.node == founder);
+        let knows_founder = |view: node::View| view.peers.iter().any(|peer| peer.node == founder);
         if machine == 0 || !self.world.view(machine).is_some_and(knows_founder) {
             return;
         }

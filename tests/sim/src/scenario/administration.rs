@@ -3,8 +3,8 @@
 use super::{MACHINES_MAX, Scenario};
 use crate::world::{Violation, any_member};
 use ledger::Office;
-use overlay::state::StateFile;
-use overlay::{CommandError, InviteRequest, Node};
+use node::state::StateFile;
+use node::{CommandError, InviteRequest, Node};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

@@ -2,8 +2,8 @@
 
 use super::Scenario;
 use ledger::{Admission, Cause, Decision, Item, Keys, Ledger, Statement};
-use overlay::Identity;
-use overlay::state::{StateFile, decode_ledger};
+use node::Identity;
+use node::state::{StateFile, decode_ledger};
 use wire::invite::{InviteRole, Terms};
 use wire::policy::{CompressedFiles, PolicyFiles};
 use wire::{Commitment, InviteId, InviteKey};

@@ -5,7 +5,7 @@ use crate::machine::Machine;
 use crate::world::World;
 use crate::world::is_routed;
 use ledger::{Decision, MachineState};
-use overlay::{PeerState, View};
+use node::{PeerState, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use wire::{Name, NodeId};
@@ -42,7 +42,7 @@ pub(super) fn required(world: &World) -> Vec<usize> {
 /// Whether a machine runs, and does not know that it has left. Its departure may have reached no
 /// other node.
 fn is_running_member(machine: &Machine) -> bool {
-    let state = |node: &overlay::Node| Some(node.ledger().machine_of(&machine.id())?.state);
+    let state = |node: &node::Node| Some(node.ledger().machine_of(&machine.id())?.state);
     machine
         .node()
         .is_some_and(|node| state(node) != Some(MachineState::Left))

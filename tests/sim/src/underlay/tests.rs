@@ -5,8 +5,8 @@ mod pairs;
 use super::{Realm, Transit, Underlay};
 use crate::machine::Machine;
 use crate::nat::{Behaviour, Kind, Nat};
-use overlay::Identity;
-use overlay::SocketId;
+use node::Identity;
+use node::SocketId;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 

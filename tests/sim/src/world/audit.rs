@@ -8,7 +8,7 @@ mod ends;
 
 use super::World;
 use ledger::{FullVerdict, Ledger, MachineState, Setback};
-use overlay::{Node, View};
+use node::{Node, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 use wire::EntryId;
@@ -136,7 +136,7 @@ fn shows_the_verdict(ledger: &Ledger, view: &View) -> Result<(), String> {
 /// Whether a Node exchanges packets with another.
 pub(crate) fn is_routed(view: &View, node: wire::NodeId) -> bool {
     let peer = view.peers.iter().find(|peer| peer.node == node);
-    peer.is_some_and(|it| it.state != overlay::PeerState::Revoked)
+    peer.is_some_and(|it| it.state != node::PeerState::Revoked)
 }
 
 fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {

@@ -2,7 +2,7 @@
 
 use super::World;
 use ledger::{Ledger, StoredLedger};
-use overlay::state::StateFile;
+use node::state::StateFile;
 use std::collections::BTreeMap;
 
 impl World {

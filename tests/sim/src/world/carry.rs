@@ -3,7 +3,7 @@
 use super::{ScheduledEvent, World};
 use crate::network::Copy;
 use crate::underlay::{Realm, Transit};
-use overlay::{Remote, SocketId};
+use node::{Remote, SocketId};
 use std::net::SocketAddr;
 
 /// Number of recent datagrams that are kept for replay.

@@ -2,9 +2,9 @@
 
 use super::World;
 use crate::machine::MachineState;
-use overlay::PeerState;
-use overlay::Remote;
-use overlay::limits::STAGED_PACKETS_TOTAL_MAX;
+use node::PeerState;
+use node::Remote;
+use node::limits::STAGED_PACKETS_TOTAL_MAX;
 use std::net::IpAddr;
 use wire::datagram::{Datagram, OVERHEAD};
 use wire::{Chain, InviteId};

@@ -6,7 +6,7 @@ use crate::machine::MachineState;
 use crate::mainline::Mainline;
 use crate::underlay::Transit;
 use dht::session::{Need, Output, Session};
-use overlay::{DhtEvent, DhtRequest, RendezvousParams, SocketId};
+use node::{DhtEvent, DhtRequest, RendezvousParams, SocketId};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Instant;
 
@@ -68,7 +68,7 @@ impl World {
         let now = self.now();
         loop {
             let host = &mut self.machines[machine];
-            let need = match host.node().map(overlay::Node::peering) {
+            let need = match host.node().map(node::Node::peering) {
                 Some(peering) if peering.saves_dht_traffic() => Need::Offline,
                 Some(peering) if !peering.is_searching(now) => Need::Routine,
                 Some(_) | None => Need::Urgent,

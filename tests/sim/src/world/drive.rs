@@ -3,10 +3,9 @@
 
 use super::{ScheduledEvent, World};
 use crate::machine::{MachineState, Write};
-use overlay::Remote;
-use overlay::fastpath::{self, Deliveries, Inbound, Outbound, SegmentBatch};
-use overlay::state::{Network, StateFile};
-use overlay::{JoinOutput, Output, WaitReason};
+use fastpath::{Deliveries, Inbound, Outbound, SegmentBatch};
+use node::state::{Network, StateFile};
+use node::{Io, JoinOutput, Output, Remote, WaitReason};
 use std::time::{Duration, Instant};
 use wire::offload::Offload;
 
@@ -47,7 +46,7 @@ impl World {
         match &mut self.machines[machine].state {
             MachineState::Off => {}
             MachineState::Joining(joining) => joining.joiner.handle_datagram(&bytes, remote, now),
-            MachineState::Up(_) if let Some(response) = overlay::stun::bare_response(&bytes) => {
+            MachineState::Up(_) if let Some(response) = node::stun::bare_response(&bytes) => {
                 self.transmit(machine, remote, None, response);
             }
             MachineState::Up(up) => match fastpath::inbound(&up.tables, &mut bytes, remote) {
@@ -81,7 +80,7 @@ impl World {
                 }
                 Inbound::Answer(bytes) => self.transmit(machine, remote, None, bytes),
                 // Simulated machines have no guests.
-                Inbound::WireGuard => up.drops.count(overlay::DropReason::Guest),
+                Inbound::WireGuard => up.drops.count(node::DropReason::Guest),
                 Inbound::Slow(input, from) => self.enqueue(machine, input, from),
                 Inbound::Drop(reason) => {
                     up.drops.count(reason);
@@ -101,7 +100,7 @@ impl World {
         let tables = up.tables.clone();
         let outcome = fastpath::outbound(
             &tables,
-            overlay::Port::Host,
+            node::Port::Host,
             Offload::NONE,
             &mut bytes,
             &mut self.batches,
@@ -170,37 +169,45 @@ impl World {
             return false;
         };
         match up.node.poll_output(now) {
-            Output::Transmit { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
-            Output::TransmitWhole {
+            Output::Io(Io::Transmit { remote, bytes, ttl }) => {
+                self.transmit(machine, remote, ttl, bytes)
+            }
+            Output::Io(Io::TransmitWhole {
                 bytes, node, token, ..
-            } if bytes.len() > DATAGRAM_MAX => {
+            }) if bytes.len() > DATAGRAM_MAX => {
                 up.node.peering_mut().handle_refused(node, token, now);
             }
-            Output::TransmitWhole { remote, bytes, .. } => {
+            Output::Io(Io::TransmitWhole { remote, bytes, .. }) => {
                 self.transmit(machine, remote, None, bytes)
             }
-            Output::InterfaceMtu(_) | Output::Guests(_) | Output::AppRecords(_) => {}
-            Output::OpenSockets { first, count } => self.open_sockets(machine, first, count),
-            Output::CloseSockets { first, count } => self.close_sockets(machine, first, count),
+            Output::Io(Io::InterfaceMtu(_)) | Output::Guests(_) | Output::AppRecords(_) => {}
+            Output::Io(Io::OpenSockets { first, count }) => {
+                self.open_sockets(machine, first, count)
+            }
+            Output::Io(Io::CloseSockets { first, count }) => {
+                self.close_sockets(machine, first, count)
+            }
             // Simulated machines have no TCP streams.
-            Output::Dial(address) => self.violate(format!("machine {machine} dials {address}")),
-            Output::CloseStream(number) => {
+            Output::Io(Io::Dial(address)) => {
+                self.violate(format!("machine {machine} dials {address}"))
+            }
+            Output::Io(Io::CloseStream(number)) => {
                 self.violate(format!("machine {machine} has a stream {number}"))
             }
             Output::Broadcast { .. } => {
                 self.violate(format!("machine {machine} broadcasts unasked"))
             }
             // Simulated machines have no LAN beacons.
-            Output::Beacon(_) => {}
-            Output::Dht(request) => self.ask_dht(machine, request),
+            Output::Io(Io::Beacon(_)) => {}
+            Output::Io(Io::Dht(request)) => self.ask_dht(machine, request),
             Output::Publish(tables) => up.tables = tables,
-            Output::Release(packets) => {
+            Output::Io(Io::Release(packets)) => {
                 up.staged = up.staged.saturating_sub(packets.len());
                 packets
                     .into_iter()
                     .for_each(|packet| self.outbound(machine, packet));
             }
-            Output::Unreachable { packet, reason } => {
+            Output::Io(Io::Unreachable { packet, reason }) => {
                 up.staged = up.staged.saturating_sub(1);
                 self.refuse(machine, &packet, &format!("{reason:?}"));
             }
@@ -225,7 +232,7 @@ impl World {
             }
             // The effect of a request shows in the ledger.
             Output::Answered { .. } => {}
-            Output::PingDone { outcome, .. } => {
+            Output::Io(Io::PingDone { outcome, .. }) => {
                 let (answered, not) = &mut self.machines[machine].pings;
                 *if outcome.is_some() { answered } else { not } += 1;
             }

@@ -5,11 +5,9 @@ use super::World;
 use crate::machine::{Joining, Machine, MachineState, Up};
 use crate::packets::Sent;
 use crate::underlay::Realm;
-use overlay::limits::JOINER_DHT_AFTER;
-use overlay::state::StateFile;
-use overlay::{
-    Carriers, CommandError, Identity, InviteRequest, Joiner, Node, Remote, SocketId, View,
-};
+use node::limits::JOINER_DHT_AFTER;
+use node::state::StateFile;
+use node::{Carriers, CommandError, Identity, InviteRequest, Joiner, Node, Remote, SocketId, View};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,9 +77,9 @@ impl World {
 
     fn found_network(&mut self, machine: usize, range: &str, is_open: bool) {
         let found = if is_open {
-            overlay::found_open
+            node::found_open
         } else {
-            overlay::found
+            node::found
         };
         let unix_s = self.unix_s(machine);
         let seed = self.random.bytes();
@@ -140,13 +138,13 @@ impl World {
         if let Some((issuer, path)) = punched {
             node.peering_mut().handle_enrolment_path(issuer, path, now);
         }
-        node.peering_mut().handle_shaping(overlay::ShapingParams {
+        node.peering_mut().handle_shaping(node::ShapingParams {
             is_enabled: self.shapes,
             uplinks: vec![],
         });
         let tables = node.snapshot();
         let drops = node.drops();
-        let shaper = overlay::fastpath::Shaper::several(1, &drops, now)
+        let shaper = fastpath::Shaper::several(1, &drops, now)
             .next()
             .expect("there is one");
         started.state = MachineState::Up(Box::new(Up {

@@ -3,8 +3,8 @@
 //! path does not wait, because workers have real-time priority.
 
 use super::{ScheduledEvent, World};
-use overlay::fastpath::{Backlog, SlowInput};
-use overlay::{DropReason, Remote};
+use fastpath::{Backlog, SlowInput};
+use node::{DropReason, Remote};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::time::Duration;

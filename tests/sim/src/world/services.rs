@@ -1,8 +1,8 @@
 //! Actions on services, and the services that machines see.
 
 use super::World;
-use overlay::state::{self, Leases, StateFile, decode_leases, encode_leases};
-use overlay::{HeldView, NameStatus, PublishError, PublishedService, Zone};
+use node::state::{self, Leases, StateFile, decode_leases, encode_leases};
+use node::{HeldView, NameStatus, PublishError, PublishedService, Zone};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

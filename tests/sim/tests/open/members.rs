@@ -1,7 +1,7 @@
 //! Public members: their rights, their connections and their cost.
 
 use super::*;
-use overlay::{PathView, PeerState, PublishError};
+use node::{PathView, PeerState, PublishError};
 use sim::large_network::COSTS;
 use sim::nat::Kind;
 

@@ -5,7 +5,7 @@ mod large;
 mod members;
 mod whole;
 
-use overlay::{Exposure, HealthCheck, InviteRequest, JoinError, Node, PublishedService, Sharing};
+use node::{Exposure, HealthCheck, InviteRequest, JoinError, Node, PublishedService, Sharing};
 use sim::{Family, World, any_member};
 use std::net::SocketAddr;
 use std::time::Duration;

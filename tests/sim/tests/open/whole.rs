@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::crowd::{self, Calls};
-use overlay::PeerState;
+use node::PeerState;
 use sim::Random;
 
 /// The network grows to its size within this many seconds.

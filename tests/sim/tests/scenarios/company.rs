@@ -1,7 +1,7 @@
 //! Networks with more machines than each node keeps sessions with.
 
 use super::SECOND;
-use overlay::PeerState;
+use node::PeerState;
 use sim::nat::Kind;
 use sim::{Family, World, any_member};
 

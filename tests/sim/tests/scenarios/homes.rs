@@ -2,7 +2,7 @@
 
 use super::metered::set_metered;
 use super::{SECOND, come_together, state};
-use overlay::PeerState;
+use node::PeerState;
 use sim::nat::{Behaviour, Kind};
 use sim::{Family, Home, Realm, World, any_member};
 use std::net::{IpAddr, SocketAddr};
@@ -85,7 +85,7 @@ fn one_public_member_is_enough_to_meet_behind_nats_of_two_kinds() {
         let peer = view
             .as_ref()
             .and_then(|view| view.peers.iter().find(|peer| peer.node == id));
-        peer.is_some_and(|peer| matches!(peer.path, overlay::PathView::Direct { .. }))
+        peer.is_some_and(|peer| matches!(peer.path, node::PathView::Direct { .. }))
     };
     for _ in 0..120 {
         if is_direct(&world) {

@@ -2,7 +2,7 @@
 
 use super::homes::settle_in;
 use super::{SECOND, reaches, state};
-use overlay::{PeerState, Sharing};
+use node::{PeerState, Sharing};
 use sim::names::numbered;
 use sim::nat::Kind;
 use sim::{Conditions, Family, World};

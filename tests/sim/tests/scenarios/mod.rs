@@ -12,7 +12,7 @@ mod services;
 mod shaping;
 mod users;
 
-use overlay::{InviteRequest, JoinError, PeerState};
+use node::{InviteRequest, JoinError, PeerState};
 use sim::scenario::{self, apart, is_together};
 use sim::{Conditions, Family, World, any_member};
 use std::net::{IpAddr, SocketAddr};

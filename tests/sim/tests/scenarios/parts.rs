@@ -1,7 +1,7 @@
 //! More services than each machine may hold. Every machine must still find every service.
 
 use super::SECOND;
-use overlay::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
+use node::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
 use sim::{World, any_member};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

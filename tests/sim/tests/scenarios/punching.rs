@@ -2,7 +2,7 @@
 
 use super::SECOND;
 use super::homes::settle_in;
-use overlay::PathView;
+use node::PathView;
 use sim::nat::Kind;
 use sim::{Family, World};
 use std::time::Duration;

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use overlay::PathView;
+use node::PathView;
 use sim::nat::Kind;
 use sim::{Home, World};
 
@@ -108,7 +108,7 @@ fn traffic_continues_when_a_machine_wakes() {
         isolate(world, machine);
         send_in_vain(world, from, to, 10 * SECOND);
         world.network.heal();
-        let resume = |node: &mut overlay::Node, now| {
+        let resume = |node: &mut node::Node, now| {
             node.peering_mut().handle_resume(now);
             Ok(())
         };

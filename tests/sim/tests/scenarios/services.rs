@@ -1,7 +1,7 @@
 //! Services in a network whose machines start and stop.
 
 use super::*;
-use overlay::{NameStatus, PublishedService, Sharing};
+use node::{NameStatus, PublishedService, Sharing};
 use sim::names::{self, all_agree, numbered, picture};
 use sim::{Random, Violation};
 use wire::{Name, NodeId};

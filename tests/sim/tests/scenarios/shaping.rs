@@ -2,7 +2,7 @@
 //! control.
 
 use super::*;
-use overlay::{Diversion, PathView, PeerView, ShapingState};
+use node::{Diversion, PathView, PeerView, ShapingState};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// The scenarios with random loss must not depend on their seed. Each of these once failed one.

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use overlay::{CommandError, UserCommands};
+use node::{CommandError, UserCommands};
 use sim::{Family, World};
 use wire::Name;
 use wire::user::UserRequest;

@@ -2,9 +2,9 @@
 
 use super::SECOND;
 use crate::crowd::{self, Calls};
-use overlay::limits::ANCHORS_TARGET;
-use overlay::state::StateFile;
-use overlay::{InviteRequest, PeerState};
+use node::limits::ANCHORS_TARGET;
+use node::state::StateFile;
+use node::{InviteRequest, PeerState};
 use sim::nat::Kind;
 use sim::{Family, Machine, Random, World, any_member};
 use std::array::from_fn;
@@ -170,8 +170,7 @@ impl Company {
         let machine = self.any_member();
         let old = self.world.machines()[machine].name.clone();
         let new: Name = format!("{old}-new").parse().unwrap();
-        let rename =
-            |node: &mut overlay::Node, now| node.rename(Some(old.as_str()), new.clone(), now);
+        let rename = |node: &mut node::Node, now| node.rename(Some(old.as_str()), new.clone(), now);
         self.world.command(FOUNDER, rename).unwrap().unwrap();
         self.world.machine_mut(machine).name = new;
     }

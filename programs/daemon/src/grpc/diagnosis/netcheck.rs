@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hopmesh::engine::Reachability;
-use overlay::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
+use node::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
 use problem::{Outside, Problem};
 use wire::{Dependence, HostPort, NatProfile, NodeId, Ports};
 
@@ -69,7 +69,7 @@ pub(super) fn netcheck(
 /// The problems, the most severe first.
 fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
     let mut problems = vec![];
-    if view.udp == overlay::Reach::Blocked {
+    if view.udp == node::Reach::Blocked {
         problems.push(Problem::UdpBlocked);
     } else if view.candidates.is_empty() {
         problems.push(Problem::NoAddress);
@@ -175,8 +175,8 @@ fn attempt(view: &WhyAttempt) -> api::Attempt {
     }
 }
 
-fn anchor(view: &overlay::AnchorView, reachability: &Reachability) -> api::Anchor {
-    let direct = overlay::PathView::Direct {
+fn anchor(view: &node::AnchorView, reachability: &Reachability) -> api::Anchor {
+    let direct = node::PathView::Direct {
         remote: view.remote,
     };
     api::Anchor {
@@ -216,11 +216,11 @@ fn dependence(dependence: Dependence) -> api::Dependence {
     }
 }
 
-fn reach(reach: overlay::Reach) -> api::Reachability {
+fn reach(reach: node::Reach) -> api::Reachability {
     match reach {
-        overlay::Reach::Unknown => api::Reachability::Unspecified,
-        overlay::Reach::Works => api::Reachability::Works,
-        overlay::Reach::Blocked => api::Reachability::Blocked,
+        node::Reach::Unknown => api::Reachability::Unspecified,
+        node::Reach::Works => api::Reachability::Works,
+        node::Reach::Blocked => api::Reachability::Blocked,
     }
 }
 

@@ -8,7 +8,7 @@ use futures_util::stream::try_unfold;
 use hopmesh::engine::Driver;
 use hopmesh::engine::Network;
 use hopmesh::engine::speedtest::{DURATION_MAX, Direction, PORT, Test};
-use overlay::{CommandError, Selected};
+use node::{CommandError, Selected};
 use platform::clock;
 use tonic::Status;
 

@@ -7,9 +7,7 @@ use std::time::Duration;
 use hopmesh::engine::Driver;
 use hopmesh::engine::ProxiedServiceView;
 use hopmesh::engine::{FirewallView, OutsideView, Reachability};
-use overlay::{
-    Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView,
-};
+use node::{Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView};
 use platform::clock;
 use semver::Version;
 use wire::address::ipv6_prefix;
@@ -128,7 +126,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     }
 }
 
-fn registry(view: &overlay::View) -> api::RegistryStats {
+fn registry(view: &node::View) -> api::RegistryStats {
     api::RegistryStats {
         records: view.held.records as u64,
         sharded: view.held.sharded as u64,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use fastpath::GUEST_MTU;
 use hopmesh::engine::Driver;
-use overlay::fastpath::GUEST_MTU;
-use overlay::{Granted, ZoneGuest};
+use node::{Granted, ZoneGuest};
 use platform::clock;
 use tonic::Status;
 use wire::user::{Consent, GuestId, Hosting, UserRefusal, UserRequest};

@@ -3,8 +3,8 @@
 //! the old one.
 
 use hopmesh::engine::Driver;
-use overlay::state::StateFile;
-use overlay::{CommandError, WhoIs};
+use node::state::StateFile;
+use node::{CommandError, WhoIs};
 use platform::clock;
 use tonic::Status;
 use wire::user::GuestId;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use overlay::limits::REGO_PAIRS_MAX;
-use overlay::{AppRecords, CommandError};
+use node::limits::REGO_PAIRS_MAX;
+use node::{AppRecords, CommandError};
 use platform::paths::CALLER_FOLDERS;
 use policy::files::{self, RULES};
 use policy::{AccessChange, Document, Findings, Relation, Resource, Table, compare};

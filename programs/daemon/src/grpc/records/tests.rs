@@ -1,7 +1,7 @@
 //! Tests of parsing requests, and of the replies and changes that are created from snapshots.
 
 use futures_util::StreamExt;
-use overlay::Output;
+use node::Output;
 use tonic::Code;
 
 use super::*;

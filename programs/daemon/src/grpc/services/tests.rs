@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use hopmesh::engine::ZONES_MAX;
-use overlay::{Instance, OwnershipBasis, ZoneNode, ZoneService};
+use node::{Instance, OwnershipBasis, ZoneNode, ZoneService};
 use tokio::sync::{broadcast, mpsc};
 use tonic::Code;
 use wire::{NodeId, Shard, ShardKey};

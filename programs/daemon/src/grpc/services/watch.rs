@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use futures_util::stream::try_unfold;
 use hopmesh::engine::ZoneWatch;
-use overlay::{Zone, ZoneChange, changes};
+use node::{Zone, ZoneChange, changes};
 use tokio::sync::broadcast::error::RecvError;
 use tonic::Status;
 use wire::{Name, NodeId};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use overlay::{Instance, OwnershipBasis, Target, Zone, ZoneService};
+use node::{Instance, OwnershipBasis, Target, Zone, ZoneService};
 use problem::Problem;
 use tonic::Status;
 use wire::service::Version;

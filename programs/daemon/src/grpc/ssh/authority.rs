@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::Driver;
-use overlay::{CertificateRequest, SshLogin};
+use node::{CertificateRequest, SshLogin};
 use platform::{clock, entropy};
 use policy::ssh::Login;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::try_unfold;
 use hopmesh::engine::{Driver, Prompter};
-use overlay::{LoginMethod, LoginPrompt, Renewal};
+use node::{LoginMethod, LoginPrompt, Renewal};
 use platform::clock;
 use tokio::time::sleep;
 use tonic::Status;

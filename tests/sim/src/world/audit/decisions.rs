@@ -2,7 +2,7 @@
 
 use super::{ensure, is_routed};
 use ledger::{Decision, InviteEnd, Ledger, MachineState, Setback};
-use overlay::{InviteState, Node, View};
+use node::{InviteState, Node, View};
 use problem::Problem;
 use std::collections::BTreeSet;
 use std::time::Instant;

@@ -2,7 +2,7 @@
 
 use crate::nat::Kind;
 use crate::world::World;
-use overlay::{Remote, SocketId};
+use node::{Remote, SocketId};
 use std::time::Duration;
 
 fn group() -> Remote {

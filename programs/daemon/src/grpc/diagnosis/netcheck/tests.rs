@@ -1,7 +1,7 @@
 use super::*;
 use std::net::SocketAddr;
 
-use overlay::{AnchorView, DhtView, Ipv6View, Observed, PathView, Reach, Remote};
+use node::{AnchorView, DhtView, Ipv6View, Observed, PathView, Reach, Remote};
 use problem::{PathAdvice, PathReason};
 use wire::{Candidate, Name, NodeId};
 
@@ -228,7 +228,7 @@ fn the_why_reply_includes_the_attempts() {
         },
         round_trip: Some(2 * second),
         loss_per_mille: Some(15),
-        shaping: overlay::ShapingView::default(),
+        shaping: node::ShapingView::default(),
         mtu: Some(1440),
         attempts: vec![WhyAttempt {
             strategy: "plain".to_owned(),

@@ -1,0 +1,70 @@
+//! The facts of other components that membership reads. Those depend on this crate, so they
+//! implement its traits.
+
+use crate::members::Members;
+use component::CommandError;
+use nat::{Remote, Topology};
+use registry::Ownership;
+use registry::{Zone, ZoneGuest};
+use std::net::SocketAddr;
+use wire::enrolment::Contact;
+use wire::{Claims, Name, NodeId};
+
+/// The peers of this node.
+pub trait Connections {
+    /// All peers, in ascending order.
+    fn peers(&self) -> Vec<NodeId>;
+    /// Whether a node is a peer.
+    fn is_peer(&self, node: &NodeId) -> bool;
+    /// The peers with a session and a path.
+    fn connected(&self) -> Box<dyn Iterator<Item = NodeId> + '_>;
+    /// The contact of a peer, with the addresses that it advertises.
+    fn contact(&self, node: &NodeId) -> Option<Contact>;
+    /// Whether there is a session with a node, even one that cannot be used yet.
+    fn has_session(&self, node: &NodeId) -> bool;
+    /// The remote of the primary path to a node.
+    fn primary(&self, node: &NodeId) -> Option<Remote>;
+    /// The remotes at which a handshake with a node is tried.
+    fn targets(&self, node: &NodeId) -> Vec<Remote>;
+    /// The peers that we reach without a hop, with round trips in milliseconds.
+    fn links(&self) -> Vec<(NodeId, u32)>;
+    /// The anchors among them, nearest first.
+    fn anchors(&self, topology: &Topology) -> Vec<NodeId>;
+
+    /// Whether there is a session with a node, and a path to it.
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.has_session(node) && self.primary(node).is_some()
+    }
+
+    /// The address of a connected peer that we reach without a hop.
+    fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
+        let primary = self.primary(node).filter(Remote::is_direct)?;
+        self.has_session(node).then_some(primary)
+    }
+}
+
+/// The names of services and guests, which machines must not take.
+pub trait Names {
+    /// The current zone.
+    fn zone(&self) -> &Zone;
+    /// The member that a name refers to.
+    fn named_node(&self, name: &Name, members: &Members) -> Option<NodeId>;
+    /// The owner of a name among services and guests.
+    fn ownership(&self, name: &Name, members: &Members) -> Option<Ownership<'_>>;
+    /// The node that uses a name for itself, a service or a guest.
+    fn user_of_name(&self, name: &Name, members: &Members) -> Option<NodeId>;
+    /// The names that services claim.
+    fn claimed_names(&self) -> Box<dyn Iterator<Item = &Name> + '_>;
+    /// The guests of all members, ordered by name.
+    fn guests(&self, members: &Members) -> Vec<ZoneGuest>;
+    /// The guests of one present or former member.
+    fn guests_of(&self, host: &Claims) -> Vec<ZoneGuest>;
+    /// Whether a datagram to this address would travel through the mesh.
+    fn is_inside(&self, address: SocketAddr, members: &Members) -> bool;
+
+    /// Checks that a new machine may get a name.
+    ///
+    /// # Errors
+    /// If it is taken, promised or reserved.
+    fn must_be_free(&self, name: &Name, members: &Members) -> Result<(), CommandError>;
+}

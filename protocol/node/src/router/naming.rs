@@ -1,0 +1,145 @@
+//! Connects naming with the other components: provides its context, carries out its outputs, and
+//! forwards their queries about names.
+
+use crate::{Node, Output};
+use directory::Directory;
+use ledger::{Cause, Item};
+use membership::Membership;
+use naming::{Context, Naming, NamingInputs, NamingOutput};
+use overlay::{Peering, Peers};
+use registry::Ownership;
+use std::time::Instant;
+use wire::Name;
+
+impl Node {
+    /// Naming's view of the other components.
+    pub(crate) fn naming_context(&self) -> Context<'_> {
+        context_of(
+            &self.membership,
+            &self.directory,
+            &self.peering,
+            &self.transport.peers,
+        )
+    }
+
+    /// Calls naming, and carries out its outputs at once.
+    pub(crate) fn with_naming<T>(
+        &mut self,
+        call: impl FnOnce(&mut Naming, Context<'_>) -> T,
+        now: Instant,
+    ) -> T {
+        let context = context_of(
+            &self.membership,
+            &self.directory,
+            &self.peering,
+            &self.transport.peers,
+        );
+        let result = call(&mut self.naming, context);
+        self.route_naming(now);
+        result
+    }
+
+    /// Does the work of naming that is due, step by step.
+    pub(crate) fn run_naming(&mut self, now: Instant) {
+        self.naming.review_exit_traffic(&self.transport.peers, now);
+        let mut is_due = self.naming.is_due(now);
+        while is_due {
+            let facts = NamingInputs {
+                system_s: self.clock.system_s(now),
+                known: self.directory.known_shard(),
+                was_asked: &|name| self.directory.was_asked(name, now),
+                has_agreement: &|| self.directory.has_agreement(),
+            };
+            let context = context_of(
+                &self.membership,
+                &self.directory,
+                &self.peering,
+                &self.transport.peers,
+            );
+            is_due = self
+                .naming
+                .handle_timeout(context, facts, &mut self.random, now);
+            self.route_naming(now);
+        }
+    }
+
+    /// Carries out the outputs of naming.
+    fn route_naming(&mut self, now: Instant) {
+        // An output can lead to other ones, which must be carried out before the rest of these.
+        let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
+        for output in outputs {
+            match output {
+                NamingOutput::Publish {
+                    content,
+                    key,
+                    ttl_s,
+                    labels,
+                } if key.kind.can_be_withdrawn() => {
+                    self.publish_lease(&content, &key, ttl_s, labels, now);
+                }
+                NamingOutput::Publish { content, key, .. } => {
+                    self.publish_record(&content, &key, None, now)
+                }
+                NamingOutput::Withdraw(key) => {
+                    self.with_directory(
+                        |directory, context| directory.withdraw(&key, context, now),
+                        now,
+                    );
+                }
+                NamingOutput::LookUp(name) => {
+                    self.with_directory(
+                        |directory, context| directory.query_own_name(&name, context, now),
+                        now,
+                    );
+                }
+                NamingOutput::NeedSession(node) => self.need_session(node, now),
+                NamingOutput::Grant { host, blocks } => {
+                    let items = blocks
+                        .into_iter()
+                        .map(|it| Item::Prefix(it.into()))
+                        .collect();
+                    let cause = Cause::Request(host);
+
+                    // Naming asks again after a pause.
+                    let _unwritten = self.with_membership(
+                        |membership, context| {
+                            membership.replace_items(host, |_| false, items, cause, context)
+                        },
+                        now,
+                    );
+                }
+                NamingOutput::Zone(zone) => {
+                    self.access.handle_zone(&zone);
+                    self.outputs_for_programs.push_back(Output::Zone(zone));
+                    // Members, their names or our shard may have changed.
+                    self.directory.app_records_changed(now);
+                }
+                NamingOutput::Guests(guests) => self.outputs.push_back(Output::Guests(guests)),
+                NamingOutput::Write(file) => self.write_file(file, now),
+                NamingOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+            }
+        }
+    }
+
+    /// The owner of a name among services and guests.
+    pub(crate) fn ownership(&self, name: &Name) -> Option<Ownership<'_>> {
+        self.naming.ownership(name, self.members())
+    }
+}
+
+/// Naming's view of the other components.
+pub(crate) fn context_of<'a>(
+    membership: &'a Membership,
+    directory: &'a Directory,
+    peering: &'a Peering,
+    peers: &'a Peers,
+) -> Context<'a> {
+    Context {
+        members: membership.members(),
+        is_revoked: membership.is_revoked(),
+        registry: directory.registry(),
+        peers,
+        topology: peering.link_states.topology(),
+        is_ipv4_only: peering.reachability().is_ipv4_only,
+    }
+}
