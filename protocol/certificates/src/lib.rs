@@ -88,7 +88,7 @@ pub struct Certificates {
     signatures: TokenBucket,
     /// Whether this admin has signed a certificate under its own intermediate.
     has_signed: bool,
-    pub outputs: VecDeque<CertificatesOutput>,
+    outputs: VecDeque<CertificatesOutput>,
 }
 
 impl Certificates {
@@ -139,6 +139,11 @@ impl Certificates {
     pub fn restart(&mut self, now: Instant) {
         self.failed_rounds = 0;
         self.next_round = now;
+    }
+
+    /// Returns the next action. Call it after each input, until there is none.
+    pub fn poll_output(&mut self) -> Option<CertificatesOutput> {
+        self.outputs.pop_front()
     }
 
     /// Handles a message of a peer. Returns false if the peer has exceeded its budget.

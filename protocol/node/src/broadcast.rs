@@ -181,9 +181,7 @@ impl BroadcastCommands<'_> {
         for node in members.collect::<Vec<_>>() {
             self.node.add_peer(node, now);
         }
-        if self.node.tables_are_old() {
-            self.node.publish_tables();
-        }
+        self.node.publish_tables(now);
     }
 
     /// Sends the staged packets to the receivers that have a session. An expired packet needs no
@@ -192,9 +190,7 @@ impl BroadcastCommands<'_> {
         if self.node.broadcasts.staged.is_empty() {
             return;
         }
-        if self.node.tables_are_old() {
-            self.node.publish_tables();
-        }
+        self.node.publish_tables(now);
 
         let mut all = std::mem::take(&mut self.node.broadcasts.staged);
         all.retain(|staged| now < staged.until);

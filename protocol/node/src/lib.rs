@@ -133,7 +133,7 @@ use membership::state::{IssuedInvite, Network};
 use naming::Naming;
 use nat::Source;
 use overlay::{Peering, Transport};
-use router::{StateFiles, TableState};
+use router::{Queue, StateFiles, TableState};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -217,6 +217,7 @@ pub struct Node {
     clock: Clock,
     random: Random,
     drops: Arc<Drops>,
+    queue: Queue,
     outputs: VecDeque<Output>,
     /// Names and records. They are returned after the tables, because a program may connect to a
     /// new address at once.
@@ -276,6 +277,7 @@ impl Node {
             clock: Clock::new(params.unix_s, now),
             random,
             drops: Arc::default(),
+            queue: Queue::default(),
             outputs: VecDeque::new(),
             outputs_for_programs: VecDeque::new(),
             files,
@@ -460,7 +462,7 @@ impl Node {
         }
         loop {
             if self.outputs.is_empty() && self.tables_are_old() {
-                self.publish_tables();
+                self.publish_tables(now);
             }
             if let Some(output) = self
                 .outputs

@@ -13,8 +13,10 @@ mod membership;
 mod messages;
 pub(crate) mod naming;
 mod peering;
+mod queue;
 mod records;
 mod snapshot;
 
 pub(super) use files::StateFiles;
+pub(super) use queue::Queue;
 pub(super) use snapshot::TableState;

@@ -61,6 +61,8 @@ impl AccessCommands<'_> {
             },
             now,
         )?;
+        // Inside the queue, the event about the new version has not arrived yet.
+        self.node.access.outdate_versions(now);
         self.node.run_access(now);
         Ok(ChunkId(entry.0))
     }

@@ -69,11 +69,8 @@ impl Node {
         }
 
         let result = self.read_context(|context| input(&mut certificates, context), now);
-        let outputs = std::mem::take(&mut certificates.outputs);
         self.certificates = Some(certificates);
-        for output in outputs {
-            self.route_certificates(output, now);
-        }
+        self.route(now);
         Some(result)
     }
 
@@ -91,7 +88,7 @@ impl Node {
         })
     }
 
-    fn route_certificates(&mut self, output: CertificatesOutput, now: Instant) {
+    pub(super) fn route_certificates(&mut self, output: CertificatesOutput, now: Instant) {
         match output {
             CertificatesOutput::Send(to, message) => {
                 self.send(&to, &Message::Certificate(message), now)

@@ -208,7 +208,7 @@ impl Node {
             let name = self.name_of(&node);
             self.outputs
                 .push_back(Output::Event(Event::Revoked(node, name)));
-            self.publish_tables();
+            self.publish_tables(now);
         }
         self.forget_if_refused(node, now);
     }

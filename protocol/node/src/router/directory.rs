@@ -49,11 +49,7 @@ impl Node {
             system_s: self.clock.system_s(now),
         };
         let result = input(&mut self.directory, &context, &mut self.random);
-        // An output can lead to another input. Its outputs come before the remaining ones.
-        let outputs: Vec<_> = std::iter::from_fn(|| self.directory.poll_output()).collect();
-        for output in outputs {
-            self.route_directory(output, now);
-        }
+        self.route(now);
         result
     }
 
@@ -64,7 +60,7 @@ impl Node {
         }
     }
 
-    fn route_directory(&mut self, output: DirectoryOutput, now: Instant) {
+    pub(super) fn route_directory(&mut self, output: DirectoryOutput, now: Instant) {
         match output {
             DirectoryOutput::Send { to, message } => self.send(&to, &message, now),
             DirectoryOutput::Changed { content } => self.apply(*content, now),

@@ -35,15 +35,11 @@ impl Node {
         };
         let result = input(&mut self.membership, &mut context);
         self.membership.settle(&context);
-        // An output can lead to another input. Its outputs come before the remaining ones.
-        let outputs: Vec<_> = std::iter::from_fn(|| self.membership.poll_output()).collect();
-        for output in outputs {
-            self.route_membership(output, now);
-        }
+        self.route(now);
         result
     }
 
-    fn route_membership(&mut self, output: MembershipOutput, now: Instant) {
+    pub(super) fn route_membership(&mut self, output: MembershipOutput, now: Instant) {
         match output {
             MembershipOutput::Send { to, message } => self.send(&to, &message, now),
             MembershipOutput::SendSecret { to, message } => {

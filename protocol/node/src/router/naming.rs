@@ -22,7 +22,7 @@ impl Node {
         )
     }
 
-    /// Calls naming, and carries out its outputs at once.
+    /// Calls naming, and routes its outputs.
     pub(crate) fn with_naming<T>(
         &mut self,
         call: impl FnOnce(&mut Naming, Context<'_>) -> T,
@@ -35,7 +35,7 @@ impl Node {
             &self.transport.peers,
         );
         let result = call(&mut self.naming, context);
-        self.route_naming(now);
+        self.route(now);
         result
     }
 
@@ -59,65 +59,60 @@ impl Node {
             is_due = self
                 .naming
                 .handle_timeout(context, facts, &mut self.random, now);
-            self.route_naming(now);
+            self.route(now);
         }
     }
 
-    /// Carries out the outputs of naming.
-    fn route_naming(&mut self, now: Instant) {
-        // An output can lead to other ones, which must be carried out before the rest of these.
-        let outputs: Vec<NamingOutput> = std::iter::from_fn(|| self.naming.poll_output()).collect();
-        for output in outputs {
-            match output {
-                NamingOutput::Publish {
-                    content,
-                    key,
-                    ttl_s,
-                    labels,
-                } if key.kind.can_be_withdrawn() => {
-                    self.publish_lease(&content, &key, ttl_s, labels, now);
-                }
-                NamingOutput::Publish { content, key, .. } => {
-                    self.publish_record(&content, &key, None, now)
-                }
-                NamingOutput::Withdraw(key) => {
-                    self.with_directory(
-                        |directory, context| directory.withdraw(&key, context, now),
-                        now,
-                    );
-                }
-                NamingOutput::LookUp(name) => {
-                    self.with_directory(
-                        |directory, context| directory.query_own_name(&name, context, now),
-                        now,
-                    );
-                }
-                NamingOutput::NeedSession(node) => self.need_session(node, now),
-                NamingOutput::Grant { host, blocks } => {
-                    let items = blocks
-                        .into_iter()
-                        .map(|it| Item::Prefix(it.into()))
-                        .collect();
-                    let cause = Cause::Request(host);
-
-                    // Naming asks again after a pause.
-                    let _unwritten = self.with_membership(
-                        |membership, context| {
-                            membership.replace_items(host, |_| false, items, cause, context)
-                        },
-                        now,
-                    );
-                }
-                NamingOutput::Zone(zone) => {
-                    self.access.handle_zone(&zone);
-                    self.outputs_for_programs.push_back(Output::Zone(zone));
-                    // Members, their names or our shard may have changed.
-                    self.directory.app_records_changed(now);
-                }
-                NamingOutput::Guests(guests) => self.outputs.push_back(Output::Guests(guests)),
-                NamingOutput::Write(file) => self.write_file(file, now),
-                NamingOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
+    pub(super) fn route_naming(&mut self, output: NamingOutput, now: Instant) {
+        match output {
+            NamingOutput::Publish {
+                content,
+                key,
+                ttl_s,
+                labels,
+            } if key.kind.can_be_withdrawn() => {
+                self.publish_lease(&content, &key, ttl_s, labels, now);
             }
+            NamingOutput::Publish { content, key, .. } => {
+                self.publish_record(&content, &key, None, now)
+            }
+            NamingOutput::Withdraw(key) => {
+                self.with_directory(
+                    |directory, context| directory.withdraw(&key, context, now),
+                    now,
+                );
+            }
+            NamingOutput::LookUp(name) => {
+                self.with_directory(
+                    |directory, context| directory.query_own_name(&name, context, now),
+                    now,
+                );
+            }
+            NamingOutput::NeedSession(node) => self.need_session(node, now),
+            NamingOutput::Grant { host, blocks } => {
+                let items = blocks
+                    .into_iter()
+                    .map(|it| Item::Prefix(it.into()))
+                    .collect();
+                let cause = Cause::Request(host);
+
+                // Naming asks again after a pause.
+                let _unwritten = self.with_membership(
+                    |membership, context| {
+                        membership.replace_items(host, |_| false, items, cause, context)
+                    },
+                    now,
+                );
+            }
+            NamingOutput::Zone(zone) => {
+                self.access.handle_zone(&zone);
+                self.outputs_for_programs.push_back(Output::Zone(zone));
+                // Members, their names or our shard may have changed.
+                self.directory.app_records_changed(now);
+            }
+            NamingOutput::Guests(guests) => self.outputs.push_back(Output::Guests(guests)),
+            NamingOutput::Write(file) => self.write_file(file, now),
+            NamingOutput::Event(event) => self.outputs.push_back(Output::Event(event)),
         }
     }
 

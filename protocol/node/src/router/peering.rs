@@ -33,11 +33,7 @@ impl Node {
             transport: &mut self.transport,
         };
         let result = input(&mut self.peering, &mut context);
-        // An output can lead to another input. Its outputs come before the remaining ones.
-        let outputs: Vec<_> = std::iter::from_fn(|| self.transport.poll_output()).collect();
-        for output in outputs {
-            self.route_peering(output, now);
-        }
+        self.route(now);
         result
     }
 
@@ -54,7 +50,7 @@ impl Node {
         self.with_peering(input, now);
     }
 
-    fn route_peering(&mut self, output: PeeringOutput, now: Instant) {
+    pub(super) fn route_peering(&mut self, output: PeeringOutput, now: Instant) {
         match output {
             PeeringOutput::External(output) => self.outputs.push_back(Output::Io(output)),
             PeeringOutput::Dropped(reason) => self.drops.count(reason),
@@ -64,7 +60,10 @@ impl Node {
             PeeringOutput::Locate { node, attempt } => {
                 self.with_directory(|directory, _| directory.locate(node, attempt, now), now);
             }
-            PeeringOutput::PublishTables => self.publish_tables(),
+            PeeringOutput::PublishTables => {
+                self.tables.outdate();
+                self.publish_tables(now);
+            }
             PeeringOutput::Retry { node, packet } => self.retry_packet(node, packet, now),
             PeeringOutput::Added(node) => self.handle_added(node, now),
             PeeringOutput::Removed(node) => {
@@ -150,9 +149,7 @@ impl Node {
     /// again.
     fn retry_packet(&mut self, node: NodeId, packet: Vec<u8>, now: Instant) {
         self.naming.handle_exhausted_budget(node, now);
-        if self.tables_are_old() {
-            self.publish_tables();
-        }
+        self.publish_tables(now);
         self.outputs
             .push_back(Output::Io(Io::Release(vec![packet])));
     }

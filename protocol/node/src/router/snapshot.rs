@@ -21,6 +21,8 @@ pub(crate) struct TableState {
     are_old: bool,
     /// Whether peers were added or removed since the routes were built.
     have_peers_changed: bool,
+    /// The position in the outputs before which workers need a current snapshot.
+    requested_at: Option<usize>,
     /// When to apply the changes of members that are not peers.
     pub(crate) postponed: Option<Instant>,
 }
@@ -90,10 +92,22 @@ impl Node {
         Arc::new(tables)
     }
 
-    /// Builds a new snapshot and queues it for the workers.
-    pub(crate) fn publish_tables(&mut self) {
-        let tables = self.snapshot();
-        self.outputs.push_back(Output::Publish(tables));
+    /// Lets the workers get a current snapshot before all later outputs. It is built when the queue
+    /// of events is empty, because peers, routes and filters agree only then.
+    pub(crate) fn publish_tables(&mut self, now: Instant) {
+        self.tables.requested_at.get_or_insert(self.outputs.len());
+        self.route(now);
+    }
+
+    pub(super) fn publish_requested_tables(&mut self) {
+        if let Some(position) = self.tables.requested_at.take()
+            && self.tables_are_old()
+        {
+            let mut later = self.outputs.split_off(position);
+            let tables = self.snapshot();
+            self.outputs.push_back(Output::Publish(tables));
+            self.outputs.append(&mut later);
+        }
     }
 
     /// Builds the workers' routes, and reports the changes that concern the host.
@@ -228,9 +242,7 @@ impl Node {
             return Some(peer.position);
         }
         // The packet returns to a worker at once, and must not come back again.
-        if self.tables_are_old() {
-            self.publish_tables();
-        }
+        self.publish_tables(now);
         self.tables.routes.next(destination)
     }
 
