@@ -632,6 +632,3 @@ impl Node {
         StatusQueries { node: self }
     }
 }
-
-#[cfg(test)]
-pub(crate) mod tests;
