@@ -71,7 +71,7 @@ impl Node {
     /// Only [`Error::Stopped`] and [`Error::Revoked`].
     pub async fn problems(&self) -> Result<Vec<Problem>> {
         self.control
-            .call(|driver| Ok(driver.problems(&driver.node.status().view(platform::clock::now()))))
+            .call(|driver| Ok(driver.problems(&driver.node.status(platform::clock::now()))))
             .await
     }
 

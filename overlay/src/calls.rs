@@ -219,7 +219,7 @@ impl Calls {
     }
 
     /// Whether a whole call has passed since this peer was last connected.
-    pub fn has_called(&self, node: &NodeId) -> bool {
+    pub(crate) fn has_called(&self, node: &NodeId) -> bool {
         let running = usize::from(self.callers.contains_key(node));
         self.called.get(node).is_some_and(|it| it.count > running)
     }

@@ -44,7 +44,7 @@ use wire::{NodeId, Shard};
 
 /// The chosen anchors, and when to review the connections. In a full mesh there is no review until
 /// something changes.
-pub struct ConnectionManager {
+pub(crate) struct ConnectionManager {
     next: Option<Instant>,
     /// Peers that are kept for another reason, for example as neighbours or for a circuit, do not
     /// displace these.
@@ -73,7 +73,7 @@ impl ConnectionManager {
     }
 
     /// Whether the network is small enough to keep sessions with all peers.
-    pub fn is_full_mesh(&self, peers: &Peers) -> bool {
+    pub(crate) fn is_full_mesh(&self, peers: &Peers) -> bool {
         self.open
             .as_ref()
             .map_or(!peers.is_partial && peers.len() <= FULL_MESH_MAX, |open| {
@@ -82,7 +82,7 @@ impl ConnectionManager {
     }
 
     /// Whether we keep sessions with all peers, so that one without a session is offline.
-    pub fn keeps_all(&self, peers: &Peers, directory: &Directory) -> bool {
+    pub(crate) fn keeps_all(&self, peers: &Peers, directory: &Directory) -> bool {
         self.is_full_mesh(peers) && !directory.is_any_metered()
     }
 
@@ -92,7 +92,7 @@ impl ConnectionManager {
     }
 
     /// Schedules a review now, because something that influences the choice has changed.
-    pub fn handle_change(&mut self, now: Instant) {
+    pub(crate) fn handle_change(&mut self, now: Instant) {
         self.next = Some(now);
     }
 
@@ -399,7 +399,7 @@ pub(super) fn handle_rest(
 
 /// Why we want a session with a peer.
 #[derive(Debug, Default)]
-pub struct KeepReason {
+pub(crate) struct KeepReason {
     /// We keep the session even if it is not used.
     pub(crate) is_kept: bool,
     /// Until then, the last packet, ping or handshake keeps the session.
@@ -420,7 +420,7 @@ impl KeepReason {
     }
 
     /// Whether a packet or a ping has needed the session recently.
-    pub fn is_needed(&self, now: Instant) -> bool {
+    pub(crate) fn is_needed(&self, now: Instant) -> bool {
         self.needed_until.is_some_and(|until| now < until)
     }
 

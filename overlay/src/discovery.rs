@@ -64,7 +64,7 @@ pub struct Carriers {
 
 /// How an address record arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AddressRecordSource {
+pub enum AddressRecordSource {
     /// In a beacon.
     Lan,
     /// In an ask or its answer.
@@ -167,7 +167,7 @@ impl Discovery {
 
     /// The number of valid beacons that other nodes have sent us; `None` if discovery on the LAN is
     /// off.
-    pub fn beacons_received(&self) -> Option<u64> {
+    pub(crate) fn beacons_received(&self) -> Option<u64> {
         self.carriers.lan.then_some(self.beacons_received)
     }
 
@@ -235,7 +235,7 @@ impl Discovery {
     }
 
     /// Handles a beacon from the LAN's group. Its source address is unverified.
-    pub fn handle_beacon(
+    pub(crate) fn handle_beacon(
         &mut self,
         message: &AddressRecordMessage<'_>,
         from: SocketAddr,
@@ -257,7 +257,7 @@ impl Discovery {
     }
 
     /// Handles an ask or an answer.
-    pub fn handle_address_record(
+    pub(crate) fn handle_address_record(
         &mut self,
         message: &AddressRecordMessage<'_>,
         remote: Remote,
@@ -374,7 +374,7 @@ impl Discovery {
 
 /// Whether we are behind a NAT and connected to a member that is not. A returning peer dials that
 /// member, which also searches for the peer, and then leads it to us.
-pub fn has_helper(reachability: &Reachability, topology: &Topology, peers: &Peers) -> bool {
+pub(crate) fn has_helper(reachability: &Reachability, topology: &Topology, peers: &Peers) -> bool {
     reachability.profile.translates
         && !reachability.is_anchor
         && peers

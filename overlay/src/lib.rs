@@ -29,16 +29,20 @@
 
 mod calls;
 mod circuit;
+mod commands;
 mod connections;
 mod discovery;
-pub mod endpoints;
+mod endpoints;
+#[doc(hidden)]
+pub mod fixture;
 mod handshake;
 mod indices;
+mod inputs;
 mod io;
 mod keepalive;
 pub mod limits;
 mod link_state;
-pub mod path_mtu;
+mod path_mtu;
 mod peer;
 mod peers;
 mod ping;
@@ -51,35 +55,37 @@ mod sent;
 mod session;
 mod shaping;
 mod staging;
+mod status;
 mod steps;
 mod stream;
 mod stream_address;
+mod sweep;
 mod timers;
 mod transport;
+mod vwires;
 
 pub use circuit::relay::HopParams;
-pub use dht::session::{Event as DhtEvent, Request as DhtRequest, State as DhtState};
+pub use commands::PeeringCommands;
+pub use commands::PeeringQueries;
+pub use commands::View;
+pub(crate) use dht::session::Event as DhtEvent;
+pub(crate) use dht::session::Request as DhtRequest;
 pub use discovery::Carriers;
-#[cfg(test)]
-pub use discovery::Received;
 pub use io::Io;
-pub use shaping::{ShapingParams, ShapingState, ShapingView};
+pub use shaping::ShapingParams;
+pub use shaping::ShapingState;
+pub use shaping::ShapingView;
 
-pub use calls::meetings::LastMeeting;
-pub use discovery::has_helper;
-pub use handshake::initiator::handle_cookie_reply;
 pub use peer::Peer;
 pub use peers::Peers;
-pub use roster::is_always_peer;
 pub use sent::Counter;
 pub use sent::Handshakes;
 pub use sent::TrafficStats;
-pub use steps::wake_connected;
 pub use stream::DialStreams;
-pub use stream::is_cut_off;
 pub use stream_address::StreamAddress;
-pub use transport::Transport;
+pub(crate) use transport::Transport;
 
+use crate::sweep::Sweep;
 use calls::Calls;
 use circuit::Circuits;
 use circuit::relay::Relay;
@@ -87,8 +93,6 @@ use connections::ConnectionManager;
 use directory::Directory;
 use discovery::Discovery;
 use discovery::discovered::DiscoveredPeers;
-pub use endpoints::owners;
-pub use endpoints::published_by;
 use fastpath::{DropReason, Vwires};
 use handshake::initiator::Initiator;
 use handshake::responder::Responder;
@@ -101,16 +105,31 @@ use path_mtu::InterfaceMtu;
 use ping::Pings;
 use punching::Puncher;
 use reachability::Reachability;
-pub use reachability::prober::Prober;
-pub use roster::Roster;
+pub(crate) use reachability::prober::Prober;
+pub(crate) use roster::Roster;
 use session::SessionTable;
 use staging::Staging;
+pub use status::PathView;
+pub use status::PeerView;
+pub use status::diagnosis::AnchorView;
+pub use status::diagnosis::DhtView;
+pub use status::diagnosis::Ipv6View;
+pub use status::diagnosis::Netcheck;
+pub use status::diagnosis::Observed;
+pub use status::diagnosis::PortMappingView;
+pub use status::diagnosis::Reach;
+pub use status::diagnosis::Why;
+pub use status::diagnosis::WhyAttempt;
+pub use status::diagnosis::advice::describe_nat;
+pub use status::mesh::MeshNode;
+pub use status::mesh::MeshView;
+pub use status::problems::clock_mismatches;
 use std::net::SocketAddr;
 use std::time::Duration;
 use steps::Step;
 use stream::Streams;
 use wire::handshake::{HandshakeRefusal, Suite};
-use wire::record::LinkState;
+use wire::record::{Content, Key};
 use wire::{Candidate, Chain, NodeId, Revisions};
 
 /// The keys and settings with which peering starts.
@@ -149,30 +168,37 @@ pub trait Routing {
     fn has_services(&self) -> bool;
 }
 
-/// The components. The Node passes an input that concerns only one of them to that one directly.
+/// The state of peering.
 pub struct Peering {
-    pub roster: Roster,
-    pub responder: Responder,
-    pub initiator: Initiator,
-    pub sessions: SessionTable,
-    pub staging: Staging,
-    pub relay: Relay,
-    pub link_states: LinkStates,
-    pub streams: Streams,
-    pub discovery: Discovery,
-    pub connections: ConnectionManager,
-    pub vwires: Vwires,
-    pub pings: Pings,
-    pub prober: Prober,
-    pub shaping: ShapingParams,
-    pub calls: Calls,
+    parts: Parts,
+    transport: Transport,
+}
+
+/// The parts that share the transport.
+struct Parts {
+    roster: Roster,
+    responder: Responder,
+    initiator: Initiator,
+    sessions: SessionTable,
+    staging: Staging,
+    relay: Relay,
+    link_states: LinkStates,
+    streams: Streams,
+    discovery: Discovery,
+    connections: ConnectionManager,
+    vwires: Vwires,
+    pings: Pings,
+    prober: Prober,
+    shaping: ShapingParams,
+    sweep: Sweep,
+    calls: Calls,
     circuits: Circuits,
     keepalive: Keepalive,
     puncher: Puncher,
     mtu: InterfaceMtu,
     discovered: DiscoveredPeers,
     /// The DNS names and URLs of this node; `None` until the caller has set them.
-    pub own_endpoints: Option<Vec<wire::Endpoint>>,
+    own_endpoints: Option<Vec<wire::Endpoint>>,
     /// The rest of the current round, the next step last.
     steps: Vec<Step>,
 }
@@ -181,30 +207,30 @@ pub struct Peering {
 /// the transport and the random generator. It contains no component of peering.
 pub struct Context<'a> {
     /// The id of this node.
-    pub own: NodeId,
+    own: NodeId,
     /// The keys of this node.
-    pub identity: &'a Identity,
+    identity: &'a Identity,
     /// Credentials, invites and network secrets.
-    pub membership: &'a Membership,
+    membership: &'a Membership,
     /// The members of `membership`.
-    pub members: &'a Members,
+    members: &'a Members,
     /// Records and neighbours.
-    pub directory: &'a Directory,
+    directory: &'a Directory,
     /// Exits, and the networks that this machine is attached to.
-    pub routing: &'a dyn Routing,
+    routing: &'a dyn Routing,
     /// The network time, in seconds since 1970.
-    pub network_s: u64,
+    network_s: u64,
     /// This machine's own clock, in seconds since 1970.
-    pub system_s: u64,
+    system_s: u64,
     /// For keys, tokens and jitter.
-    pub random: &'a mut Random,
+    random: &'a mut Random,
     /// Peers, circuits and outputs.
-    pub transport: &'a mut Transport,
+    transport: &'a mut Transport,
 }
 
 impl<'a> Context<'a> {
     fn secrets(&self) -> &'a Secrets {
-        &self.members.network.secrets
+        &self.members.network().secrets
     }
 
     /// The secret for the beacon or the ask with this number. While no peer answers, we may have
@@ -239,6 +265,7 @@ impl<'a> Context<'a> {
 }
 
 /// One action. Actions must be carried out in order, before the next input.
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum PeeringOutput {
     /// Pass this action to the environment of the Node.
     External(Io),
@@ -291,8 +318,8 @@ pub enum PeeringOutput {
     Duplicate,
     /// The addresses that we advertise have changed.
     AddressesChanged,
-    /// Publish our links.
-    LinkState(LinkState),
+    /// Sign a record of this node and publish it.
+    Publish { content: Box<Content>, key: Key },
     /// IPv6 was switched on or off on another node.
     Ipv6Changed,
 }

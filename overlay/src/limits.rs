@@ -1,6 +1,6 @@
 //! The limits and durations of this crate, each with its reason.
 
-mod discovery;
+pub(crate) mod discovery;
 
 pub use discovery::*;
 
@@ -70,11 +70,11 @@ pub const IDLE_PEERS_MAX: usize = 256;
 /// Cookie replies to one initiation that we answer: one for each address to which it was sent.
 pub const COOKIES_PER_ATTEMPT_MAX: u8 = 8;
 /// Paths on which one response is sent, if the one before it has gone unused.
-pub(crate) const RESPONSE_PATHS_MAX: usize = 4;
+pub const RESPONSE_PATHS_MAX: usize = 4;
 /// Such responses that are kept at a time.
-pub(crate) const REPEATED_RESPONSES_MAX: usize = 16;
+pub const REPEATED_RESPONSES_MAX: usize = 16;
 /// How long each is kept. All copies of an initiation arrive within this time.
-pub(crate) const REPEATED_RESPONSE_LIFE: Duration = Duration::from_secs(1);
+pub const REPEATED_RESPONSE_LIFE: Duration = Duration::from_secs(1);
 
 /// Each retry to an unresponsive peer also tries this many previous secrets, in turn, because the
 /// peer may have been offline during a revocation. Eight retries cover all sixteen; after that,
@@ -120,7 +120,7 @@ pub const UNUSED_SESSION_LIFE: Duration = Duration::from_secs(30);
 /// first pause; each further one is twice as long.
 pub const REST_INTERVAL: Duration = Duration::from_secs(60);
 /// Upper limit of that pause, so that a lost proposal is repeated.
-pub(crate) const REST_INTERVAL_MAX: Duration = Duration::from_secs(960);
+pub const REST_INTERVAL_MAX: Duration = Duration::from_secs(960);
 /// Newly opened sockets have this long to learn their reflexive addresses.
 pub const SAMPLE_TIME: Duration = Duration::from_millis(800);
 /// Sockets opened at the same time for this: enough to find the limits of a NAT's port block.
@@ -129,7 +129,7 @@ pub const SAMPLES_MAX: u16 = 48;
 pub const PUNCH_START_DELAY: Duration = Duration::from_millis(200);
 /// The same for the node that has requested a punch between two ordinary NATs. Each side sends at
 /// most eight openers, a millisecond apart.
-pub(crate) const PLAIN_PUNCH_START_DELAY: Duration = Duration::from_millis(10);
+pub const PLAIN_PUNCH_START_DELAY: Duration = Duration::from_millis(10);
 /// Sockets of a punch stay open for this long after it ends. The peer may have selected a different
 /// one, and learns which to use within [`nat::CHALLENGE_TIME`].
 pub const PUNCH_CLOSE_DELAY: Duration = Duration::from_secs(2);
@@ -145,10 +145,10 @@ pub const RELAYED_BEFORE_HARD: Duration = Duration::from_secs(10);
 pub const STREAM_AFTER: Duration = Duration::from_secs(3);
 /// So many initiations to a peer behind a NAT are sent only through hops, if there are any. Later
 /// ones go to its addresses too.
-pub(crate) const INITIATIONS_THROUGH_HOPS: u32 = 3;
+pub const INITIATIONS_THROUGH_HOPS: u32 = 3;
 /// Replaces [`INITIATIONS_THROUGH_HOPS`] in a full mesh, while no packet waits for the peer and no
 /// circuit leads to it. The pauses double then, so two initiations leave 3 s for a route to appear.
-pub(crate) const IDLE_INITIATIONS_WITHOUT_CIRCUIT: u32 = 2;
+pub const IDLE_INITIATIONS_WITHOUT_CIRCUIT: u32 = 2;
 /// URLs that a node dials in addition. One that works is enough.
 pub const STREAM_URL_DIALS_MAX: usize = 3;
 /// After this long, a node dials the next addresses.
@@ -188,14 +188,14 @@ pub const CIRCUIT_RETRY: Duration = Duration::from_millis(500);
 pub const DIRECT_DIAL_HEAD_START: Duration = Duration::from_millis(400);
 /// The same for an anchor beyond a full mesh, while no packet waits. If it answers late, it is
 /// probably busy.
-pub(crate) const ANCHOR_DIAL_HEAD_START: Duration = Duration::from_secs(5);
+pub const ANCHOR_DIAL_HEAD_START: Duration = Duration::from_secs(5);
 /// A circuit over which no session was established within this time is closed: longer than two
 /// handshakes over four hops, one of them lost.
 pub const CIRCUIT_TRIAL: Duration = Duration::from_secs(4);
 /// Longest interval between requests for a circuit to a peer that no hop reaches.
 pub const CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(20);
 /// Longest interval between requests for a circuit beyond a full mesh, while no packet waits for it.
-pub(crate) const BACKGROUND_CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(60);
+pub const BACKGROUND_CIRCUIT_RETRY_MAX: Duration = Duration::from_secs(60);
 /// First hops that are remembered as unable to reach a peer.
 pub const TRIED_HOPS_MAX: usize = 8;
 /// A relayed circuit without traffic is closed after this long: longer than the longest probe
@@ -210,7 +210,7 @@ pub const LINK_STATE_PAUSE: Duration = Duration::from_millis(400);
 pub const LINK_STATE_PAUSE_MAX: Duration = Duration::from_millis(3200);
 /// Longest pause between link states beyond a full mesh. Links that keep changing there are a sign
 /// of overload, which their records would prolong.
-pub(crate) const LINK_STATE_PAUSE_MAX_PARTIAL: Duration = Duration::from_secs(60);
+pub const LINK_STATE_PAUSE_MAX_PARTIAL: Duration = Duration::from_secs(60);
 /// This long after the end of a pause, the next one is the shortest again.
 pub const LINK_STATE_REST: Duration = Duration::from_secs(5);
 /// Unimportant changes are advertised at most this often, because each record is flooded to all
@@ -218,6 +218,9 @@ pub const LINK_STATE_REST: Duration = Duration::from_secs(5);
 /// a full mesh also links, while half of the advertised ones still exist.
 /// The pause is multiplied by the number of peers divided by [`FULL_MESH_MAX`].
 pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
+/// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a
+/// megabyte.
+pub const MESH_SHOWN_MAX: usize = 256;
 /// Interval at which round-trip times are checked for changes.
 pub const LINK_STATE_INTERVAL: Duration = Duration::from_secs(30);
 /// The same without connected peers. A new link is still advertised after [`LINK_STATE_DELAY`].
@@ -228,7 +231,7 @@ pub const LINK_STATE_INTERVAL_ALONE: Duration = Duration::from_secs(3600);
 pub const FAST_PACKETS_PER_SECOND: f64 = 40_000.0;
 /// Shaping ends only if the path has also carried this much, so that a flood of packets does not
 /// end it on a slow link.
-pub(crate) const FAST_BYTES_PER_SECOND: u64 = 25_000_000;
+pub const FAST_BYTES_PER_SECOND: u64 = 25_000_000;
 /// On a long path, they are still shaped if more than this share needs a repair.
 pub const FAST_REPAIR_SHARE: f64 = 1e-4;
 /// Shaping sleeps for this long after such a second, so that it does not wake between two
@@ -236,7 +239,7 @@ pub const FAST_REPAIR_SHARE: f64 = 1e-4;
 pub const FAST_HOLD: Duration = Duration::from_secs(30);
 
 /// At this interval, a leaf exchanges one of its lighthouses if another has a nearer id.
-pub(crate) const REBALANCING_INTERVAL: Duration = Duration::from_secs(60);
+pub const REBALANCING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A member gives up a call after this long.
 pub const CALL_TIME: Duration = Duration::from_secs(45);
@@ -264,6 +267,14 @@ pub const MEETINGS_MAX: usize = 8;
 /// Searches for ports. One that fails sends 1 MB, and costs our NAT 6,000 mappings.
 pub const SEARCH_RATE: Rate = Rate::every(Duration::from_secs(300), 10);
 
+const YEAR_S: u64 = 365 * 24 * 3600;
+
+/// Largest error of a clock that a node copes with, in seconds. A machine without a battery starts
+/// in 1970.
+pub const CLOCK_ERROR_S_MAX: u64 = 200 * YEAR_S;
+/// A peer without a session votes on the time for this long after its last handshake, which covers
+/// a short outage.
+pub const CLOCK_READING_LIFE: Duration = Duration::from_secs(600);
 /// An address record with an earlier date than the latest one is ignored for this long. Afterwards
 /// it counts, because its node's clock may have been set back.
 pub const ADDRESS_RECORD_ORDER_TIME: Duration = Duration::from_secs(60);
@@ -281,6 +292,8 @@ pub const UNLISTED_PEERS_MAX: usize = 1536;
 pub const UNLISTED_USED_SESSION_LIFE: Duration = Duration::from_secs(1800);
 /// Circuits from unknown nodes that wait for a handshake: a second's worth of initiations.
 pub const STRANGER_CIRCUITS_MAX: usize = 256;
+/// Interval at which a node forgets public members that have gone. It is longer than any handshake.
+pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Interval at which entry nodes announce themselves: DHT nodes forget announcements after 15 to 30
 /// minutes.

@@ -17,7 +17,7 @@ use wire::record::{Content, Key, LINKS_ADVERTISED_MAX, Link, LinkState};
 use wire::{Kind, NodeId};
 
 /// The links of all nodes, and when to advertise ours.
-pub struct LinkStates {
+pub(crate) struct LinkStates {
     topology: Topology,
     /// When to advertise our links again.
     next: Instant,
@@ -40,17 +40,17 @@ impl LinkStates {
     }
 
     /// The links that all nodes advertise.
-    pub fn topology(&self) -> &Topology {
+    pub(crate) fn topology(&self) -> &Topology {
         &self.topology
     }
 
     /// Forgets the links of a node whose link state we no longer hold.
-    pub fn forget(&mut self, node: NodeId) {
+    pub(crate) fn forget(&mut self, node: NodeId) {
         self.topology.handle_state(node, None);
     }
 
     /// Handles a node's link state.
-    pub fn handle_state(
+    pub(crate) fn handle_state(
         &mut self,
         node: NodeId,
         state: LinkState,
@@ -114,7 +114,7 @@ impl LinkStates {
     }
 
     /// Schedules a new link state record, because our links may have changed.
-    pub fn handle_change(&mut self, peers: &mut Peers, now: Instant) {
+    pub(crate) fn handle_change(&mut self, peers: &mut Peers, now: Instant) {
         for lost in awaiting_route(peers) {
             if let Some(peer) = peers.get_mut(&lost) {
                 peer.circuit_search.retry_by(now + CIRCUIT_RETRY);
@@ -167,7 +167,7 @@ impl LinkStates {
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
         let is_full_mesh = connections.is_full_mesh(&context.transport.peers);
         let change = advertised.map_or(Change::Important, |advertised| {
-            Change::between(advertised, &state, is_full_mesh, context)
+            Change::between(&advertised, &state, is_full_mesh, context)
         });
         let is_worth_a_record = match change {
             Change::None => false,
@@ -182,7 +182,11 @@ impl LinkStates {
                 LINK_STATE_PAUSE_MAX_PARTIAL
             };
             self.begin_pause(longest, now);
-            context.transport.push(PeeringOutput::LinkState(state));
+            let node = context.own;
+            let content = Content::LinkState { node, state: state };
+            context
+                .transport
+                .publish(content, Key::only(Kind::LinkState, node));
         }
     }
 

@@ -84,12 +84,12 @@ pub(crate) struct Staged {
 
 /// A peer.
 pub struct Peer {
-    pub node: NodeId,
-    pub position: usize,
+    pub(crate) node: NodeId,
+    pub(crate) position: usize,
     pub(crate) noise_key: NoisePublicKey,
     pub(crate) added_at: Instant,
     pub(crate) sessions: Sessions,
-    pub connect_state: ConnectState,
+    pub(crate) connect_state: ConnectState,
     pub(crate) absence: Absence,
     pub(crate) attempts: VecDeque<SentInitiation>,
     /// When we last sent an initiation, unless that has led to a session. `attempts` forgets
@@ -106,35 +106,111 @@ pub struct Peer {
     /// Highest timestamp in its initiations, and in our initiations to it.
     pub(crate) highest_timestamp: u64,
     pub(crate) shown_timestamp: u64,
-    pub runs: Runs,
+    pub(crate) runs: Runs,
     pub(crate) cookie: Option<(Cookie, Instant)>,
-    pub paths: Paths,
-    pub path_mtu: PathMtu,
-    pub shaping: PeerShaping,
-    pub punching: Punching,
+    pub(crate) paths: Paths,
+    pub(crate) path_mtu: PathMtu,
+    pub(crate) shaping: PeerShaping,
+    pub(crate) punching: Punching,
     pub(crate) last_meeting: Option<LastMeeting>,
     pub(crate) circuit_search: CircuitSearch,
     pub(crate) staged: VecDeque<Staged>,
-    pub shared: Arc<PeerShared>,
-    pub last_handshake: Option<Instant>,
+    pub(crate) shared: Arc<PeerShared>,
+    pub(crate) last_handshake: Option<Instant>,
     /// Why it currently rejects our initiations.
-    pub refusal: Option<HandshakeRefusal>,
+    pub(crate) refusal: Option<HandshakeRefusal>,
     /// The protocol revisions that it last advertised.
-    pub revisions: Option<Revisions>,
+    pub(crate) revisions: Option<Revisions>,
     /// Whether the ledger refuses it, and it has a session only so that we can read the rest of its
     /// log. The router copies this from `Membership`, which sending cannot see.
-    pub awaits_eviction: bool,
+    pub(crate) awaits_eviction: bool,
     /// Its wall clock, as last reported.
-    pub clock: Option<ClockReading>,
+    pub(crate) clock: Option<ClockReading>,
     /// Epoch of its latest handshake; `None` after we have sent it the network secret.
     pub(crate) epoch: Option<u32>,
-    pub secrecy: Secrecy,
-    pub keep_reason: KeepReason,
+    pub(crate) secrecy: Secrecy,
+    pub(crate) keep_reason: KeepReason,
     pub(crate) plan: PeerSchedule,
 }
 
+/// The facts that other components read.
 impl Peer {
-    pub(crate) fn new(
+    /// Its id.
+    #[must_use]
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Its position in the workers' tables.
+    #[must_use]
+    pub fn position(&self) -> usize {
+        self.position
+    }
+
+    /// Our progress towards a session with it.
+    #[must_use]
+    pub fn connect_state(&self) -> ConnectState {
+        self.connect_state
+    }
+
+    /// Whether an answer on its primary path is overdue.
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.paths.is_overdue()
+    }
+
+    /// Whether that path has carried no packets lately.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.paths.is_unused()
+    }
+
+    /// The remote of that path.
+    #[must_use]
+    pub fn primary(&self) -> Option<Remote> {
+        self.paths.primary()
+    }
+
+    /// The measured round trip of that path.
+    #[must_use]
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.paths.round_trip()
+    }
+
+    /// The same, or else an estimate from the handshake.
+    #[must_use]
+    pub fn expected_round_trip(&self) -> Option<Duration> {
+        self.paths.expected_round_trip()
+    }
+
+    /// The counters and flags that the workers share.
+    #[must_use]
+    pub fn shared(&self) -> &PeerShared {
+        &self.shared
+    }
+
+    /// The protocol revisions that it last advertised.
+    #[must_use]
+    pub fn revisions(&self) -> Option<Revisions> {
+        self.revisions
+    }
+
+    /// Whether a packet or a ping has needed its session lately.
+    #[must_use]
+    pub fn is_needed(&self, now: Instant) -> bool {
+        self.keep_reason.is_needed(now)
+    }
+
+    /// When a handshake last showed its clock.
+    #[must_use]
+    pub fn clock_read_at(&self) -> Option<Instant> {
+        Some(self.clock?.at)
+    }
+}
+
+impl Peer {
+    /// An idle peer without a path.
+    pub fn new(
         node: NodeId,
         position: usize,
         noise_key: NoisePublicKey,
@@ -179,6 +255,7 @@ impl Peer {
         }
     }
 
+    /// Whether there is a session and a path.
     pub fn is_connected(&self) -> bool {
         self.sessions.current().is_some() && self.paths.primary().is_some()
     }
@@ -236,7 +313,7 @@ impl Peer {
     }
 
     /// Whether it is connected, but its packets wait for a session with an ML-KEM secret.
-    pub fn awaits_secret(&self) -> bool {
+    pub(crate) fn awaits_secret(&self) -> bool {
         self.is_connected() && !self.may_carry_packets()
     }
 
@@ -253,6 +330,7 @@ impl Peer {
             .map(|held| held.terms.is_post_quantum)
     }
 
+    /// The state that `status` shows.
     pub fn state(&self, now: Instant) -> PeerState {
         self.connection().state(now)
     }
@@ -271,7 +349,7 @@ impl Peer {
     }
 
     /// Whether nothing is under way with it, so that it could be forgotten.
-    pub(crate) fn is_idle(&self, now: Instant) -> bool {
+    pub fn is_idle(&self, now: Instant) -> bool {
         self.connect_state == ConnectState::Idle
             && self.sessions.expiry().is_none()
             && self.staged.is_empty()
@@ -284,12 +362,12 @@ impl Peer {
     }
 
     /// Notes that a packet or a ping needs a session.
-    pub fn mark_used(&mut self, now: Instant) {
+    pub(crate) fn mark_used(&mut self, now: Instant) {
         self.keep_reason.note_need(USED_SESSION_LIFE, now);
     }
 
     /// Starts a handshake, and keeps the session for a while.
-    pub fn need_session(&mut self, now: Instant) {
+    pub(crate) fn need_session(&mut self, now: Instant) {
         self.mark_used(now);
         self.circuit_search.requested_at = None;
         self.retry_now(now);
@@ -348,7 +426,7 @@ impl Peer {
     }
 
     /// Restarts the retry schedule, because there is a new address to try.
-    pub fn reset_backoff(&mut self, now: Instant) {
+    pub(crate) fn reset_backoff(&mut self, now: Instant) {
         self.absence.restart_search(now);
         self.retry_now(now);
         if let ConnectState::Handshaking { attempts, .. } = &mut self.connect_state {
@@ -357,7 +435,7 @@ impl Peer {
     }
 
     /// Starts a handshake on a path that a hole punch without a session has opened.
-    pub fn handle_opened(&mut self, remote: Remote, now: Instant) {
+    pub(crate) fn handle_opened(&mut self, remote: Remote, now: Instant) {
         self.paths.handle_opened(remote, now);
         self.urgent_since = Some(now);
         self.mark_used(now);

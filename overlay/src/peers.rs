@@ -61,7 +61,7 @@ pub struct Peers {
     /// again.
     positions: Vec<Option<NodeId>>,
     /// Whether the network is so large that members become peers only when they are needed.
-    pub is_partial: bool,
+    pub(crate) is_partial: bool,
 }
 
 /// Read access does not mark a peer as modified.
@@ -74,6 +74,12 @@ impl Deref for Peers {
 }
 
 impl Peers {
+    /// Whether the network is so large that members become peers only when they are needed.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
     /// The position for a new peer.
     pub(crate) fn free_position(&self) -> usize {
         self.positions
@@ -135,7 +141,7 @@ impl Peers {
     }
 
     /// Whether a peer is connected at this address.
-    pub fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
+    pub(crate) fn is_connected_at(&self, address: std::net::SocketAddr) -> bool {
         self.connected()
             .any(|peer| peer.paths.primary().and_then(|remote| remote.address()) == Some(address))
     }
@@ -174,7 +180,7 @@ impl Peers {
     }
 
     /// The address of a connected peer that we reach without a hop.
-    pub fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
+    pub(crate) fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
         let peer = self.get(node).filter(|peer| peer.is_connected())?;
         peer.paths.primary().filter(Remote::is_direct)
     }
@@ -186,7 +192,7 @@ impl Peers {
     }
 
     /// Forgets the clocks of all peers, and starts handshakes, in which both sides report theirs.
-    pub fn compare_clocks_again(&mut self, now: Instant) {
+    pub(crate) fn compare_clocks_again(&mut self, now: Instant) {
         for peer in self.values_mut() {
             peer.clock = None;
             peer.reset_backoff(now);
@@ -194,14 +200,14 @@ impl Peers {
     }
 
     /// Starts a handshake with a peer, and keeps the session for a while.
-    pub fn need_session(&mut self, node: &NodeId, now: Instant) {
+    pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node) {
             peer.need_session(now);
         }
     }
 
     /// Like [`Self::need_session`], unless the peer is connected.
-    pub fn need_connection(&mut self, node: &NodeId, now: Instant) {
+    pub(crate) fn need_connection(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_connected()) {
             peer.need_session(now);
         }
@@ -209,7 +215,7 @@ impl Peers {
 
     /// Connects to a node that may become a neighbour. From its next review on, the connection manager
     /// decides whether we keep trying.
-    pub fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
+    pub(crate) fn need_neighbour(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node).filter(|peer| !peer.is_wanted(now)) {
             peer.keep_reason.note(CONNECTIONS_INTERVAL, now);
             peer.retry_now(now);
@@ -234,7 +240,7 @@ impl Peers {
     }
 
     /// Starts new handshakes with all wanted peers.
-    pub fn renew_sessions(&mut self, now: Instant) {
+    pub(crate) fn renew_sessions(&mut self, now: Instant) {
         self.retry_all(now);
         for peer in self
             .values_mut()
@@ -271,7 +277,7 @@ impl Peers {
     }
 
     /// Mutable access to one peer, which marks it as modified.
-    pub fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
+    pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
         Some(self.modified.mark(self.by_node.get_mut(node)?))
     }
 
@@ -281,7 +287,7 @@ impl Peers {
     }
 
     /// Mutable access to all peers, which marks all of them as modified.
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.matching_mut(|_| true)
     }
 
@@ -297,7 +303,7 @@ impl Peers {
     }
 
     /// Returns the connections of the peers that were modified since the last call.
-    pub fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
+    pub(crate) fn take_connections(&mut self) -> Vec<(NodeId, Connection)> {
         let unreported = std::mem::take(&mut self.modified.unreported);
         let connection = |node: NodeId| {
             let peer = self.by_node.get_mut(&node)?;

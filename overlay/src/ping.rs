@@ -27,7 +27,7 @@ struct PendingPing {
 impl Pings {
     /// Sends an overlay ping to a node. [`Io::PingDone`] reports the result under the returned
     /// ticket, after `timeout` at the latest. `None` if too many pings are under way.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
         node: NodeId,
         timeout: Duration,

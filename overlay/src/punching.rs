@@ -137,7 +137,7 @@ impl Punching {
     }
 
     /// Takes over the spare socket of a path that an enrolment has punched.
-    pub fn adopt(&mut self, socket: SocketId) {
+    pub(crate) fn adopt(&mut self, socket: SocketId) {
         self.held = (socket != SocketId::MAIN).then_some(socket);
     }
 

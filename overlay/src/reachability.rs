@@ -94,7 +94,7 @@ impl Reachability {
     }
 
     /// The addresses at which the internet sees us, even if only one observer has reported them.
-    pub fn outside(&self, now: Instant) -> Vec<IpAddr> {
+    pub(crate) fn outside(&self, now: Instant) -> Vec<IpAddr> {
         let all = self
             .mapped
             .iter()
@@ -106,7 +106,7 @@ impl Reachability {
     }
 
     /// Whether other nodes can probably dial us.
-    pub fn may_be_dialled(&self) -> bool {
+    pub(crate) fn may_be_dialled(&self) -> bool {
         self.is_anchor || self.public_ipv4().is_some()
     }
 

@@ -19,7 +19,7 @@ use wire::enrolment::Contact;
 use wire::{Candidate, Kind, NodeId, NoisePublicKey};
 
 /// The settings of new peers.
-pub struct Roster {
+pub(crate) struct Roster {
     mtu_max: u16,
     idle_interval: Option<Duration>,
     /// At most one for each member of the ledger.
@@ -43,12 +43,12 @@ impl Roster {
     }
 
     /// The MTU of a new peer, until its path is measured.
-    pub fn assumed_mtu(&self) -> Mtu {
+    pub(crate) fn assumed_mtu(&self) -> Mtu {
         PathMtu::new(self.mtu_max, 0).mtu()
     }
 
     /// Interval of the keepalives; `None` until the lifetime of NAT mappings is known.
-    pub fn idle_interval(&self) -> Option<Duration> {
+    pub(crate) fn idle_interval(&self) -> Option<Duration> {
         self.idle_interval
     }
 
@@ -69,7 +69,7 @@ impl Roster {
     }
 
     /// Whether a node is a peer, or was one until it became idle.
-    pub fn has_met(&self, node: &NodeId, peers: &Peers) -> bool {
+    pub(crate) fn has_met(&self, node: &NodeId, peers: &Peers) -> bool {
         peers.contains_key(node) || self.dormant.contains_key(node)
     }
 
@@ -94,7 +94,7 @@ impl Roster {
 
     /// Adds a peer whose keys are known without a record, such as a stored contact. Ignores revoked
     /// nodes.
-    pub fn handle_contact(
+    pub(crate) fn handle_contact(
         &mut self,
         contact: &Contact,
         source: Source,
@@ -109,7 +109,7 @@ impl Roster {
     }
 
     /// Makes a node a peer, unless it is unknown or refused.
-    pub fn handle_demand(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn handle_demand(&mut self, node: NodeId, context: &mut Context<'_>, now: Instant) {
         if let Some(claims) = context.members.claims_of(&node)
             && !context.members.is_former(&node)
         {
@@ -118,7 +118,7 @@ impl Roster {
     }
 
     /// Handles the addresses in a node's member record, if it is a peer.
-    pub fn handle_announcement(
+    pub(crate) fn handle_announcement(
         node: NodeId,
         announced: &[Candidate],
         context: &mut Context<'_>,
@@ -136,7 +136,7 @@ impl Roster {
 
     /// Adds a machine that we have admitted to the peers, with the address of its enrolment.
     /// Returns whether we can dial it there.
-    pub fn handle_admitted(
+    pub(crate) fn handle_admitted(
         &mut self,
         node: NodeId,
         noise_key: NoisePublicKey,
@@ -215,7 +215,7 @@ impl Roster {
 /// Whether a member is a peer even while nothing needs a session with it. Beyond a full mesh, these
 /// are the few that this node may need at any moment: admins, routers, its exit, and members with DNS
 /// names or URLs.
-pub fn is_always_peer(
+pub(crate) fn is_always_peer(
     node: &NodeId,
     members: &Members,
     directory: &Directory,

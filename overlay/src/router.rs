@@ -2,11 +2,10 @@
 
 use super::{
     Calls, Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator,
-    InterfaceMtu, Keepalive, LinkStates, Peering, PeeringOutput, Pings, Prober, Puncher,
+    InterfaceMtu, Keepalive, LinkStates, Parts, PeeringOutput, Pings, Prober, Puncher,
     Reachability, Relay, Responder, Roster, SessionTable, ShapingParams, Staging, Streams,
     Transport, Vwires,
 };
-use crate::Params;
 use crate::circuit::{self, CircuitRequest, relay};
 use crate::discovery::{Opened, knocks};
 use crate::handshake::initiator::{self, Answered};
@@ -14,7 +13,8 @@ use crate::limits::STREAM_PORT;
 use crate::peer::Peer;
 use crate::punching::{self, PunchRequest};
 use crate::reachability::is_for_tests;
-use crate::{connections, path_mtu, secrecy, session, steps};
+use crate::sweep::Sweep;
+use crate::{Params, connections, path_mtu, secrecy, session, steps};
 use dht::session::Event as DhtEvent;
 use directory::{Candidacy, PathTerms};
 use fastpath::{DropReason, Drops, Routes, Tables};
@@ -29,7 +29,7 @@ use wire::datagram::Response;
 use wire::record::LighthouseAccess;
 use wire::{Candidate, Dependence, NodeId};
 
-impl Peering {
+impl Parts {
     pub fn new(params: &Params<'_>, random: &mut Random, now: Instant) -> Self {
         Self {
             roster: Roster::new(params.mtu_max),
@@ -44,6 +44,7 @@ impl Peering {
             connections: ConnectionManager::new(now),
             vwires: Vwires::default(),
             pings: Pings::default(),
+            sweep: Sweep::default(),
             calls: Calls::default(),
             circuits: Circuits::default(),
             prober: Prober::new(params.test_port),
@@ -58,16 +59,12 @@ impl Peering {
     }
 
     /// How other nodes can reach us.
-    pub fn reachability(&self) -> &Reachability {
+    pub(crate) fn reachability(&self) -> &Reachability {
         self.prober.reachability()
     }
 
-    pub fn calls(&self) -> &Calls {
-        &self.calls
-    }
-
     /// Our fitness as a lighthouse, and the lighthouses that ignore us.
-    pub fn candidacy(&self, drops: &Drops) -> Candidacy {
+    pub(crate) fn candidacy(&self, drops: &Drops) -> Candidacy {
         let reachability = self.reachability();
         let may_be_dialled = reachability.is_anchor || !reachability.profile.may_translate();
         let access = LighthouseAccess {
@@ -83,7 +80,7 @@ impl Peering {
     }
 
     /// The current tables, with these routes and without the access policy.
-    pub fn tables(
+    pub(crate) fn tables(
         &mut self,
         routes: Arc<Routes>,
         membership: &Membership,
@@ -116,7 +113,7 @@ impl Peering {
     }
 
     /// Derives all keys again from the network's secrets.
-    pub fn handle_secrets(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn handle_secrets(&mut self, context: &mut Context<'_>) {
         self.responder.handle_secrets(context);
         self.discovery.handle_secrets(context);
         context.transport.push(PeeringOutput::TablesChanged);
@@ -150,7 +147,7 @@ impl Peering {
 
     /// Passes the prober's changes to the components that advertise them. Call it after each input
     /// of the prober.
-    pub fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
         let changes = self.prober.take_changes();
         if changes.link_state {
             self.link_states
@@ -170,7 +167,7 @@ impl Peering {
     }
 
     /// Passes an address record that discovery has opened to the discovered peers.
-    pub fn route_record(&mut self, opened: Opened, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn route_record(&mut self, opened: Opened, context: &mut Context<'_>, now: Instant) {
         match opened {
             Ok(record) => self.discovered.handle_record(
                 &record,
@@ -231,7 +228,7 @@ impl Peering {
     }
 
     /// Handles the answer to a knock.
-    pub fn handle_knock_answer(
+    pub(crate) fn handle_knock_answer(
         &mut self,
         bytes: &[u8],
         remote: Remote,
@@ -249,15 +246,15 @@ impl Peering {
     }
 
     /// The machine may be in another network now.
-    pub fn handle_move(&mut self, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn handle_move(&mut self, context: &mut Context<'_>, now: Instant) {
         self.calls.handle_move(now);
         self.discovery
             .restart(self.prober.reachability(), context, now);
     }
 
     /// Handles a response. If it answers one of our initiations, carry out the outputs, and then
-    /// pass the result to [`Peering::finish_handshake`].
-    pub fn handle_response(
+    /// pass the result to [`Parts::finish_handshake`].
+    pub(crate) fn handle_response(
         &mut self,
         response: &Response<'_>,
         remote: Remote,
@@ -276,7 +273,7 @@ impl Peering {
     }
 
     /// Installs the session of an initiation that a peer has answered, unless one of us refuses it.
-    pub fn finish_handshake(
+    pub(crate) fn finish_handshake(
         &mut self,
         answered: Answered,
         context: &mut Context<'_>,
@@ -292,7 +289,7 @@ impl Peering {
 
     /// Handles an authenticated datagram of a session. Returns the peer that the session belongs
     /// to.
-    pub fn session_used(
+    pub(crate) fn session_used(
         &mut self,
         index: u32,
         remote: Remote,
@@ -334,7 +331,7 @@ impl Peering {
     }
 
     /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
-    pub fn disconnect(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
+    pub(crate) fn disconnect(&mut self, node: NodeId, transport: &mut Transport, now: Instant) {
         let Some(peer) = transport.peers.get_mut(&node) else {
             return;
         };
@@ -347,14 +344,9 @@ impl Peering {
     }
 
     /// Drops all state of a node that is no longer a peer.
-    pub fn forget_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
+    pub(crate) fn forget_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
         self.roster.forget_dormant(node);
         self.remove_peer(node, transport, now);
-    }
-
-    /// Stops relaying for a peer that keeps its session only for the ledger.
-    pub fn stop_relaying_for(node: NodeId, transport: &mut Transport, now: Instant) {
-        Relay::end_circuits_of(node, transport, now);
     }
 
     pub(super) fn remove_peer(&mut self, node: &NodeId, transport: &mut Transport, now: Instant) {
@@ -430,7 +422,7 @@ impl Peering {
 
     /// Handles a ping: answers it, unless its answer would come from a port that is only for
     /// measurements, or from a backup uplink that we do not need.
-    pub fn handle_ping(
+    pub(crate) fn handle_ping(
         &mut self,
         node: NodeId,
         token: u64,
@@ -476,8 +468,8 @@ impl Peering {
     }
 
     /// Handles a pong. Returns false if it belongs to a measurement of our NAT or to hole punching.
-    /// Otherwise, carry out the outputs, and then call [`Peering::handle_answer_on_path`].
-    pub fn handle_pong(
+    /// Otherwise, carry out the outputs, and then call [`Parts::handle_answer_on_path`].
+    pub(crate) fn handle_pong(
         &mut self,
         node: NodeId,
         token: u64,
@@ -505,7 +497,7 @@ impl Peering {
     }
 
     /// Handles a pong that answers a ping of the user or a probe of a path.
-    pub fn handle_answer_on_path(
+    pub(crate) fn handle_answer_on_path(
         &mut self,
         node: NodeId,
         token: u64,
@@ -529,7 +521,7 @@ impl Peering {
         clippy::wildcard_enum_match_arm,
         reason = "the Node lists all messages"
     )]
-    pub fn handle_message(
+    pub(crate) fn handle_message(
         &mut self,
         node: NodeId,
         message: Message,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use wire::{NodeId, Revision};
 
 /// The receiver indices of all sessions, and the age at which sessions are replaced.
-pub struct SessionTable {
+pub(crate) struct SessionTable {
     pub(super) indices: Indices,
     pub rekey_after: Duration,
     /// Number of handshakes that led to a session.

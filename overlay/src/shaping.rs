@@ -54,7 +54,7 @@ pub enum ShapingState {
 
 /// The decisions for one peer.
 #[derive(Debug, Default)]
-pub struct PeerShaping {
+pub(crate) struct PeerShaping {
     /// Whether the peer's latest pong has allowed shaping.
     pub is_accepted: bool,
     /// The paths of shaped packets; empty if they are not shaped.
@@ -84,7 +84,7 @@ impl ShapingParams {
         self.is_enabled
     }
 
-    pub fn view(&self, peer: &Peer) -> ShapingView {
+    pub(crate) fn view(&self, peer: &Peer) -> ShapingView {
         let state = match peer.shaping.paths.len() {
             _ if !self.is_enabled => ShapingState::Off,
             _ if !peer.shaping.is_accepted => ShapingState::Refused,

@@ -12,7 +12,7 @@ use wire::icmp::Unreachable;
 
 /// Limits the packets that wait in the queues of all peers.
 #[derive(Default)]
-pub struct Staging {
+pub(crate) struct Staging {
     count: usize,
 }
 

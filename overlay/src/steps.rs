@@ -66,7 +66,7 @@ pub(super) const ROUND: [Step; 13] = [
 ];
 
 /// Makes the connected peers that match due, although their deadlines have not come.
-pub fn wake_connected(transport: &mut Transport, matches: impl Fn(&Peer) -> bool) {
+pub(crate) fn wake_connected(transport: &mut Transport, matches: impl Fn(&Peer) -> bool) {
     let matching = transport.peers.connected().filter(|peer| matches(peer));
     for node in matching.map(|peer| peer.node).collect::<Vec<_>>() {
         transport.peers.mark_due(&node);

@@ -87,7 +87,7 @@ impl Streams {
 
     /// A stream was opened, and `remote` is its other end. If we opened it, starts handshakes with
     /// the peers that may be there.
-    pub fn handle_opened(
+    pub(crate) fn handle_opened(
         &mut self,
         number: u32,
         remote: &StreamAddress,
@@ -196,7 +196,7 @@ impl Streams {
     }
 
     /// Keeps a stream open until a deadline, because a joiner has sent a message through it.
-    pub fn keep(&mut self, remote: Remote, until: Instant) {
+    pub(crate) fn keep(&mut self, remote: Remote, until: Instant) {
         if let Remote::Stream(number) = remote
             && let Some(check) = self.open.get_mut(&number)
         {

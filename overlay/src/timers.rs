@@ -1,6 +1,6 @@
 //! Runs the components of peering whose deadlines have come, one step at a time.
 
-use super::{Context, Peering, PeeringOutput};
+use super::{Context, Parts, PeeringOutput};
 use crate::circuit::search;
 use crate::io::Io;
 use crate::steps::{self, Step};
@@ -11,7 +11,7 @@ use std::time::Instant;
 use wire::NodeId;
 use wire::control::Message;
 
-impl Peering {
+impl Parts {
     /// The next deadline and its reason.
     pub fn deadline(
         &mut self,
@@ -52,7 +52,7 @@ impl Peering {
 
     /// Does the next step of the work that is due. Returns whether there is another one: carry out
     /// the outputs, then call this again.
-    pub fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
+    pub(crate) fn handle_timeout(&mut self, context: &mut Context<'_>, now: Instant) -> bool {
         // `steps` is a stack, so steps are pushed in reverse order. Those that a step adds run
         // before the rest of the round.
         if self.steps.is_empty() {

@@ -17,17 +17,18 @@ use std::sync::Arc;
 use wire::control::Message;
 use wire::datagram::{HEADER_LENGTH, LABEL_LENGTH, TAG_LENGTH, write_label};
 use wire::icmp::Unreachable;
+use wire::record::{Content, Key};
 use wire::{NodeId, cbor};
 
 /// The tables that sending needs, and the queue of outputs.
 #[derive(Default)]
 pub struct Transport {
     /// All peers.
-    pub peers: Peers,
+    pub(crate) peers: Peers,
     /// All circuits. Only the module `circuit` can add or remove them.
-    pub circuits: CircuitTable,
+    pub(crate) circuits: CircuitTable,
     /// Whether the owner allows no UDP. The node then behaves as in a network that blocks it.
-    pub is_stream_forced: bool,
+    pub(crate) is_stream_forced: bool,
     /// Raised by the first packet on an idle path.
     pub(super) traffic_alarm: Arc<TrafficAlarm>,
     sent: TrafficStats,
@@ -48,6 +49,12 @@ impl Transport {
         self.push(PeeringOutput::External(output));
     }
 
+    /// Publishes the only record of its kind that this node has.
+    pub(super) fn publish(&mut self, content: Content, key: Key) {
+        let content = Box::new(content);
+        self.push(PeeringOutput::Publish { content, key });
+    }
+
     pub(super) fn count_drop(&mut self, reason: DropReason) {
         self.push(PeeringOutput::Dropped(reason));
     }
@@ -63,7 +70,7 @@ impl Transport {
     }
 
     /// Encrypts a message and sends it to a peer, over its primary path unless `to` is given.
-    pub fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
+    pub(crate) fn send(&mut self, node: &NodeId, message: &Message, to: Option<Remote>) {
         if let Some(peer) = self.peers.get(node)
             && let Some(remote) = to.or_else(|| peer.paths.primary())
             && let Some(bytes) = self.seal_control(node, message)
@@ -74,7 +81,7 @@ impl Transport {
 
     /// Sends a message with the network secret to a peer. If the message is lost, the peer requests
     /// the secret.
-    pub fn send_secret(&mut self, node: &NodeId, message: &Message) {
+    pub(crate) fn send_secret(&mut self, node: &NodeId, message: &Message) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.epoch = None;
         }
@@ -100,7 +107,7 @@ impl Transport {
 
     /// Sends a datagram that is not a control message. On a circuit it goes to the first hop, with
     /// the label in front.
-    pub fn transmit(&mut self, remote: Remote, bytes: Vec<u8>) {
+    pub(crate) fn transmit(&mut self, remote: Remote, bytes: Vec<u8>) {
         self.transmit_as(kind_of_datagram(&bytes), remote, bytes, None);
     }
 
@@ -161,7 +168,7 @@ impl Transport {
     }
 
     /// Whether there is a session for packets to a peer, and a path whose first hop we reach.
-    pub fn can_send(&self, peer: &Peer) -> bool {
+    pub(crate) fn can_send(&self, peer: &Peer) -> bool {
         peer.is_connected()
             && peer.may_carry_packets()
             && peer

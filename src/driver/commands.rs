@@ -30,20 +30,20 @@ impl Driver {
     pub fn invite_after<T>(
         &mut self,
         request: &InviteRequest,
-        command: impl FnOnce(&mut Node) -> Result<T, CommandError>,
+        command: impl FnOnce(&mut Self) -> Result<T, CommandError>,
     ) -> Result<(T, Invite), CallError> {
         self.begin_command();
         let mut id = None;
         let invited = self.transact(|driver| {
             driver.must_have_room(StateFile::Invites)?;
-            let done = command(&mut driver.node)?;
-            let invite = driver.node.invite(request, clock::now())?;
+            let done = command(driver)?;
+            let invite = driver.node.membership_mut().invite(request, clock::now())?;
             id = Some(invite.id);
             Ok((done, invite))
         });
 
         if let (Err(_), Some(id)) = (&invited, id) {
-            self.node.forget_invite(&id);
+            self.node.membership_mut().forget_invite(&id);
         }
         invited
     }
@@ -71,7 +71,7 @@ impl Driver {
                 "cannot erase this machine's keys, because the disk is read-only: repair it first";
             return Err(CallError::new(CallErrorKind::Precondition, message));
         }
-        Ok(self.node.leave(force, clock::now())?)
+        Ok(self.node.membership_mut().leave(force, clock::now())?)
     }
 
     /// Runs a command about subnet routes or exits.
@@ -183,7 +183,6 @@ impl Driver {
         }
         if has("broadcast") {
             self.node
-                .broadcast_mut()
                 .handle_broadcast_consent(params::allows_broadcast(&settings, &self.network));
             self.host.handle_broadcast_settings(&settings.broadcast);
         }

@@ -173,9 +173,7 @@ impl Discovery {
     pub(super) fn handle_event(&mut self, event: DiscoveryEvent, node: &mut Node) {
         let now = clock::now();
         match event {
-            DiscoveryEvent::ReceivedBeacon(from, bytes) => {
-                node.peering_mut().handle_group(&bytes, from, now)
-            }
+            DiscoveryEvent::ReceivedBeacon(from, bytes) => node.handle_group(&bytes, from, now),
             DiscoveryEvent::Seed(Seed {
                 member: Some(member),
                 ..
@@ -212,7 +210,7 @@ impl Discovery {
             }
             self.state.clone_from(state);
         }
-        node.peering_mut().handle_dht(event, now);
+        node.handle_dht(event, now);
 
         if let Some(contacts) = self.contacts_to_save(now)
             && let Err(error) = state::save_dht(directory, contacts)

@@ -114,9 +114,9 @@ impl Firewall {
         let needs = self.watch.as_ref()?.needs();
         let has_services = node.naming().published_services().next().is_some();
         let audience = Audience {
-            is_dialled: is_advertised || node.peering().expects_to_be_dialled(clock::now()),
+            is_dialled: is_advertised || node.expects_to_be_dialled(clock::now()),
             // A public member accepts connections only to its services.
-            is_server: !node.claims().roles.is_public() || has_services,
+            is_server: !node.membership().claims().roles.is_public() || has_services,
             expects_clients: has_services,
         };
         Some(FirewallView {

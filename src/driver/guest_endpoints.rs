@@ -62,7 +62,7 @@ impl Driver {
     /// Where guests can dial this machine.
     #[must_use]
     pub fn guest_endpoints(&self) -> GuestEndpoints {
-        let view = self.node.status().netcheck(clock::now());
+        let view = self.node.peering().netcheck(clock::now());
         let lan = self.lan_address();
         let addresses = self.outside_addresses(&view, lan.is_some());
 
@@ -211,7 +211,7 @@ impl Driver {
     /// router tells its new address only when the mapping is renewed.
     fn own_addresses(&self) -> Vec<IpAddr> {
         let now = clock::now();
-        let reflexive = self.node.status().netcheck(now).reflexive;
+        let reflexive = self.node.peering().netcheck(now).reflexive;
         let mut own: Vec<_> = reflexive
             .iter()
             .map(|it| it.socket_address().ip())

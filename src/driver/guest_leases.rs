@@ -67,7 +67,7 @@ impl Heartbeat {
         }
 
         let now = clock::now();
-        let own = node.claims().node;
+        let own = node.membership().claims().node;
         let records = node.directory().app_records();
         let is_current =
             |lease: &AppRecord| lease.owner() == own && lease.expires > Some(now + LATE);

@@ -8,6 +8,7 @@ use platform::clock;
 use tokio::sync::oneshot;
 use wire::Name;
 
+use super::Driver;
 use crate::dns::{LOOKUPS_MAX, LookupRequest};
 use crate::error::{CallError, CallErrorKind, Pending};
 
@@ -15,10 +16,17 @@ use crate::error::{CallError, CallErrorKind, Pending};
 #[derive(Default)]
 pub struct Lookups(Vec<LookupRequest>);
 
-impl Lookups {
+impl Driver {
     /// Looks up a service on other nodes. The result is a zone that knows the name, or an error if
     /// no node answers.
-    pub fn find(&mut self, node: &mut Node, name: Name) -> Pending<Arc<Zone>> {
+    pub fn find(&mut self, name: Name) -> Pending<Arc<Zone>> {
+        self.lookups.find(&mut self.node, name)
+    }
+}
+
+impl Lookups {
+    /// See [`Driver::find`].
+    pub(crate) fn find(&mut self, node: &mut Node, name: Name) -> Pending<Arc<Zone>> {
         let (reply, pending) = oneshot::channel();
         self.handle_query(node, LookupRequest { name, reply });
         pending

@@ -15,6 +15,7 @@
 //! route between them. [`crate::engine`] is its public interface.
 
 mod commands;
+mod components;
 mod discovery;
 pub(crate) mod enrol;
 mod events;
@@ -104,7 +105,7 @@ use crate::worker::{RELEASED_MAX, Shared, ToNode, WorkerPool};
 /// between.
 pub struct Driver {
     /// The state machine that makes every decision.
-    pub node: Node,
+    pub(crate) node: Node,
     /// The services that this machine publishes.
     pub services: Services,
     /// Lookups of service names on other nodes.
@@ -167,7 +168,7 @@ impl Driver {
         let port = udp.port();
         let mut node = params::make_node(loaded, &settings, &network, udp.test_port());
         if let Some(wanted) = &ignored_name {
-            start::check_name(node.name(), wanted);
+            start::check_name(node.membership().name(), wanted);
         }
 
         let (guests, guest_datagrams) = Guests::new(guest_key, node.drops());
@@ -205,7 +206,7 @@ impl Driver {
         let owners = files.port_owners();
         let mut driver = Self {
             inputs: Inputs::new(from_worker, lookups, &*underlay)?,
-            host: HostManager::new(host, node.claims(), params),
+            host: HostManager::new(host, node.membership().claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
             services: Services::new(device.name(), network.clone(), snapshots.zone(), owners),
@@ -268,7 +269,7 @@ impl Driver {
     /// Configures the machine, and tells the Node how it is connected.
     async fn set_up(&mut self) -> Result<()> {
         if let Some(name) = state::load_common_name(self.files.directory()) {
-            self.node.set_common_name(name);
+            self.node.membership_mut().set_common_name(name);
         }
         self.services.expect(&self.node, &self.settings.service);
         self.host
@@ -380,15 +381,10 @@ impl Driver {
                 // This only wakes the control loop, which polls the Node.
                 ToNode::Traffic => {}
                 ToNode::DeviceGone(port) => self.events.push_back(Event::DeviceGone(port)),
-                ToNode::Broadcast(packet) => self
-                    .node
-                    .broadcast_mut()
-                    .handle_broadcast(packet, clock::now()),
+                ToNode::Broadcast(packet) => self.node.handle_broadcast(packet, clock::now()),
                 ToNode::Packet(position, packet) => {
                     self.pace.note_input(clock::now());
-                    self.node
-                        .peering_mut()
-                        .handle_packet(position, packet, clock::now())
+                    self.node.handle_packet(position, packet, clock::now())
                 }
             }
         }
@@ -402,9 +398,7 @@ impl Driver {
 
     /// Gives the Node the wall-clock time.
     fn read_wall_clock(&mut self) {
-        self.node
-            .clock_mut()
-            .handle_wall_clock(clock::unix_s(), clock::now());
+        self.node.handle_wall_clock(clock::unix_s(), clock::now());
     }
 
     /// Carries out everything that the last input or command has caused, including changes to the

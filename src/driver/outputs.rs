@@ -174,7 +174,7 @@ impl Driver {
             self.services.handle_certificate(&mut self.node, name);
         }
         if let node::Event::Revoked(node, _) = &event {
-            let gone = self.node.abandoned_prefixes(node);
+            let gone = self.node.membership().abandoned_prefixes(node);
             self.network.reset_connections(&self.host.own_ips(), &gone);
         }
         if let node::Event::Blocked(gone) = &event {
@@ -203,7 +203,7 @@ impl Driver {
     }
 
     fn set_app_records(&mut self, records: Arc<node::AppRecords>) {
-        let own = self.node.claims().node;
+        let own = self.node.membership().claims().node;
         self.node
             .naming_mut()
             .handle_reserved_names(reservations::requests(&records));
@@ -215,8 +215,8 @@ impl Driver {
     }
 
     fn verify_proofs(&mut self, proofs: &[minicbor::bytes::ByteVec]) {
-        let own = self.node.claims().node;
-        self.node.extend_legacy(
+        let own = self.node.membership().claims().node;
+        self.node.membership_mut().extend_legacy(
             |legacy, ledger| migrate::extend(legacy, proofs, own, ledger),
             clock::now(),
         );

@@ -50,7 +50,7 @@ impl Driver {
     /// Judges by the traffic, the addresses, the router and the latest inspection of the firewall.
     #[must_use]
     pub fn outside(&self) -> OutsideView {
-        let view = self.node.status().netcheck(clock::now());
+        let view = self.node.peering().netcheck(clock::now());
         let can_meet = can_meet(self.discovery.dht_view(&self.node))
             && !self.node.peering().has_called_in_vain(clock::now());
         let with_dht = |access| Outside { access, can_meet };
@@ -93,7 +93,7 @@ impl Driver {
             naming.published_services().next().is_some() || !naming.hosted_guests().is_empty();
         // A peer that has come through a punched hole has a public address too.
         let is_entrance = view.is_entrance
-            || (self.node.claims().roles.admin
+            || (self.node.membership().claims().roles.admin
                 && !view.distant_peers.is_empty()
                 && self.node.peering().endpoints().next().is_none());
 

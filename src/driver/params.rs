@@ -55,8 +55,7 @@ pub(super) fn make_node(
 
     node.access_mut()
         .handle_exposure(consent::exposure(&settings.inbound));
-    node.broadcast_mut()
-        .handle_broadcast_consent(allows_broadcast(settings, network));
+    node.handle_broadcast_consent(allows_broadcast(settings, network));
 
     node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
@@ -65,14 +64,12 @@ pub(super) fn make_node(
         node.peering_mut()
             .handle_enrolment_path(issuer, path, clock::now());
     }
-    node.logins_mut().restore(loaded.logins, clock::now());
+    node.users_mut().restore_logins(loaded.logins, clock::now());
     node.naming_mut().handle_offers(loaded.offers, clock::now());
 
     let report = MachineReport::new(&process::system_name(), env!("CARGO_PKG_VERSION"));
-    node.presence_mut()
-        .handle_machine_report(report, clock::now());
-    node.peering_mut()
-        .handle_endpoints(own_endpoints(settings), clock::now());
+    node.presence_mut().handle_machine_report(report);
+    node.peering_mut().handle_endpoints(own_endpoints(settings));
 
     node.certificates_mut().start_certificates(
         &settings.dns.suffix,
@@ -93,8 +90,7 @@ pub(super) fn apply(node: &mut Node, settings: &config::Settings) {
     );
     node.peering_mut()
         .force_streams(settings.stream.is_forced(), clock::now());
-    node.peering_mut()
-        .handle_endpoints(own_endpoints(settings), clock::now());
+    node.peering_mut().handle_endpoints(own_endpoints(settings));
 }
 
 /// Whether this machine takes part in broadcast. On the stack, no program could receive it.

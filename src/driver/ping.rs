@@ -8,6 +8,7 @@ use node::{Node, PathView, Remote, Selected};
 use platform::clock;
 use tokio::sync::oneshot;
 
+use super::Driver;
 use crate::error::{CallError, CallErrorKind, Pending, ReplySender};
 
 /// The answer to a ping.
@@ -27,13 +28,20 @@ pub struct Pong {
 #[derive(Default)]
 pub struct Pings(BTreeMap<u64, (Selected, ReplySender<Pong>)>);
 
-impl Pings {
+impl Driver {
     /// Pings the peer with this name, mesh address or ID prefix.
     ///
     /// # Errors
     /// If there is no such peer, or too many pings are unanswered. The result is an error after
     /// `timeout`.
-    pub fn start(
+    pub fn ping(&mut self, peer: &str, timeout: Duration) -> Result<Pending<Pong>, CallError> {
+        self.pings.start(&mut self.node, peer, timeout)
+    }
+}
+
+impl Pings {
+    /// See [`Driver::ping`].
+    pub(crate) fn start(
         &mut self,
         node: &mut Node,
         peer: &str,
@@ -73,7 +81,7 @@ impl Pings {
 }
 
 fn pong(node: &Node, peer: Selected, round_trip: Duration, remote: Remote) -> Pong {
-    let view = node.status().peer(&peer.node, clock::now());
+    let view = node.peering().peer(&peer.node, clock::now());
     let address = view
         .as_ref()
         .and_then(|view| view.addresses.first().copied());

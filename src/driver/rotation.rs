@@ -105,8 +105,8 @@ impl KeyRotation {
                     .map_err(unwritten)?;
                 return Ok(self.ask_admin(node, directory, invite, next));
             }
-            None if node.can_use_root_key() => {
-                let network = node.successor(&next, clock::now())?;
+            None if node.membership().can_use_root_key() => {
+                let network = node.membership_mut().successor(&next, clock::now())?;
                 state::save_rotation(directory, &Rotation::agreed(&next, &network))
                     .map_err(unwritten)?;
                 self.state = State::Agreed;
@@ -136,7 +136,7 @@ impl KeyRotation {
         next: Identity,
     ) -> Pending<Rotated> {
         let proxy = http_proxy::select(&self.streams, directory);
-        let name = node.name().clone();
+        let name = node.membership().name().clone();
         let asking = ask(
             self.underlay.clone(),
             invite,
@@ -183,7 +183,7 @@ impl KeyRotation {
                 let error = CallError::from(error.context("the keys were not replaced"));
                 tracing::warn!("{error}");
                 // The driver logs no revocation during a rotation, because it expects one.
-                if node.status().view(clock::now()).is_revoked {
+                if node.status(clock::now()).is_revoked {
                     events::log(&node::Event::SelfRevoked);
                 }
                 Err(error)
@@ -195,8 +195,8 @@ impl KeyRotation {
 
 /// The invite with this machine's name for the network, which the new membership must keep.
 fn of_own_network(node: &Node, mut invite: Invite) -> Result<Invite, CallError> {
-    if invite.network == node.claims().network {
-        invite.network_name = node.status().view(clock::now()).network_name;
+    if invite.network == node.membership().claims().network {
+        invite.network_name = node.status(clock::now()).network_name;
         return Ok(invite);
     }
     let message = format!(
@@ -221,7 +221,8 @@ fn accept(
             tracing::warn!("{error}");
         }
     })?;
-    let is_same_range = joined.network.chain.claims().ipv4.trunc() == node.claims().ipv4.trunc();
+    let is_same_range =
+        joined.network.chain.claims().ipv4.trunc() == node.membership().claims().ipv4.trunc();
     anyhow::ensure!(
         is_same_range,
         "the admin has sent an address in another range"

@@ -26,6 +26,7 @@ use wire::service::Version;
 
 use self::declaration::parse_declared;
 use self::error::cannot_proxy;
+use super::Driver;
 use crate::error::{CallError, CallErrorKind};
 use crate::health::{Checker, Listeners, Verdict};
 use crate::net::Network;
@@ -78,6 +79,43 @@ pub struct Services {
     closed: Option<Vec<ClosedPort>>,
 }
 
+impl Driver {
+    /// Publishes a service. `sharing_nodes` selects the nodes that may publish under the same name.
+    /// `server_uid` is the local user who gets the port of its server.
+    ///
+    /// # Errors
+    /// If the service is invalid, its name belongs to another machine, or its proxy cannot listen.
+    pub fn publish(
+        &mut self,
+        definition: PublishedService,
+        sharing_nodes: &[String],
+        server_uid: Option<u32>,
+    ) -> Result<(), CallError> {
+        self.services
+            .publish(&mut self.node, definition, sharing_nodes, server_uid)
+    }
+
+    /// Withdraws one version of a service, or all versions that this machine publishes.
+    ///
+    /// # Errors
+    /// If this machine publishes none.
+    pub fn unpublish(
+        &mut self,
+        name: &Name,
+        version: Option<&Version>,
+    ) -> Result<Withdrawn, CallError> {
+        self.services.unpublish(&mut self.node, name, version)
+    }
+
+    /// One problem for each configured service that could not be published, and for each service
+    /// that cannot be proxied or fails its health check. The Node reports names that belong to
+    /// other members.
+    #[must_use]
+    pub fn service_problems(&self) -> Vec<Problem> {
+        self.services.problems(&self.node)
+    }
+}
+
 impl Services {
     pub(super) fn new(
         interface: &str,
@@ -104,12 +142,8 @@ impl Services {
         }
     }
 
-    /// Publishes a service. `sharing_nodes` selects the nodes that may publish under the same name.
-    /// `server_uid` is the local user who gets the port of its server.
-    ///
-    /// # Errors
-    /// If the service is invalid, its name belongs to another machine, or its proxy cannot listen.
-    pub fn publish(
+    /// See [`Driver::publish`].
+    pub(crate) fn publish(
         &mut self,
         node: &mut Node,
         definition: PublishedService,
@@ -171,11 +205,8 @@ impl Services {
         self.refresh(node);
     }
 
-    /// Withdraws one version of a service, or all versions that this machine publishes.
-    ///
-    /// # Errors
-    /// If this machine publishes none.
-    pub fn unpublish(
+    /// See [`Driver::unpublish`].
+    pub(crate) fn unpublish(
         &mut self,
         node: &mut Node,
         name: &Name,
@@ -420,11 +451,8 @@ impl Services {
         );
     }
 
-    /// One problem for each configured service that could not be published, and for each service
-    /// that cannot be proxied or fails its health check. The Node reports names that belong to
-    /// other members.
-    #[must_use]
-    pub fn problems(&self, node: &Node) -> Vec<Problem> {
+    /// See [`Driver::service_problems`].
+    pub(crate) fn problems(&self, node: &Node) -> Vec<Problem> {
         let taken = node.naming().published_services().filter_map(|ours| {
             let (port, uids) = self.listeners.taken_from(ours)?;
             let users: Vec<_> = uids.iter().copied().map(user_name).collect();
@@ -493,7 +521,7 @@ impl Services {
 
         if let Sharing::Nodes(ids) = &mut definition.sharing {
             for selector in sharing_nodes {
-                ids.push(node.select(selector)?.node);
+                ids.push(node.membership().select(selector)?.node);
             }
             ids.sort_unstable();
             ids.dedup();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, mpsc, watch};
 
+use super::Driver;
 use super::ZoneWatch;
 use crate::dns::LookupRequest;
 
@@ -29,6 +30,20 @@ pub struct Snapshots {
     grants: watch::Sender<Option<Arc<policy::Table>>>,
     /// Signals each change of this node's certificates, including the CA.
     pub(super) certificates: watch::Sender<()>,
+}
+
+impl Driver {
+    /// The current zone, and all later ones.
+    #[must_use]
+    pub fn subscribe_zones(&self) -> ZoneWatch {
+        self.snapshots.subscribe_zones(&self.node)
+    }
+
+    /// The policy, now and after each change of machines or their grants.
+    #[must_use]
+    pub fn subscribe_grants(&self) -> watch::Receiver<Option<Arc<policy::Table>>> {
+        self.snapshots.subscribe_grants(&self.node)
+    }
 }
 
 impl Snapshots {
@@ -63,9 +78,8 @@ impl Snapshots {
         }
     }
 
-    /// The current zone, and all later ones.
-    #[must_use]
-    pub fn subscribe_zones(&self, node: &node::Node) -> ZoneWatch {
+    /// See [`Driver::subscribe_zones`].
+    pub(crate) fn subscribe_zones(&self, node: &node::Node) -> ZoneWatch {
         ZoneWatch::new(
             node.naming().zone(),
             self.zones.subscribe(),
@@ -102,9 +116,8 @@ impl Snapshots {
         });
     }
 
-    /// The policy, now and after each change of machines or their grants.
-    #[must_use]
-    pub fn subscribe_grants(
+    /// See [`Driver::subscribe_grants`].
+    pub(crate) fn subscribe_grants(
         &self,
         node: &node::Node,
     ) -> watch::Receiver<Option<Arc<policy::Table>>> {

@@ -64,7 +64,7 @@ impl Driver {
         self.read_wall_clock();
         if self.lifecycle.detect_suspension() {
             tracing::info!("the machine was suspended: replacing all sessions");
-            self.node.peering_mut().handle_resume(clock::now());
+            self.node.handle_resume(clock::now());
             self.drain_outputs();
         }
     }

@@ -230,7 +230,7 @@ impl Machine<'_> {
             None if name.is_root() => (DnsAccept::Everything, "everything"),
             None => (DnsAccept::Domains, "domains"),
         };
-        let is_private = self.node.claims().roles.admission == Admission::Private;
+        let is_private = self.node.membership().claims().roles.admission == Admission::Private;
         match self.accept {
             Some(accepted) if accepted < needed => Err(format!(
                 "it needs `dns.accept = \"{word}\"` in the configuration"

@@ -196,10 +196,10 @@ impl HostManager {
         }
 
         if self.desired.names.is_userspace() {
-            ignore_own_network(&mut reached, node.claims());
+            ignore_own_network(&mut reached, node.membership().claims());
         }
-        let mut networks = host_networks(reached, &node.claims().network);
-        if node.claims().roles.is_public() {
+        let mut networks = host_networks(reached, &node.membership().claims().network);
+        if node.membership().claims().roles.is_public() {
             networks.routed.extend(invited_prefixes(directory.path()));
         }
 
@@ -215,7 +215,9 @@ impl HostManager {
         let wanted = &self.desired.routes.wanted;
         let blocked = [&wanted.blocked, &wanted.essential, &wanted.unaccepted];
         let is_blocking = blocked.iter().any(|prefixes| !prefixes.is_empty());
-        node.claims().roles.is_public() || self.desired.exit.allows_lan() || is_blocking
+        node.membership().claims().roles.is_public()
+            || self.desired.exit.allows_lan()
+            || is_blocking
     }
 
     /// Saves the zone and the subnets of this network, if they have changed.
@@ -381,7 +383,7 @@ impl HostManager {
         let guests = hosted.values().flat_map(addresses).map(IpNet::from);
         let mut clients: Vec<IpNet> = guests.collect();
         if self.is_exit() {
-            clients.extend(node.claims().network_prefixes());
+            clients.extend(node.membership().claims().network_prefixes());
         }
         self.desired.names.forwarding.permit(&clients);
 
@@ -452,7 +454,7 @@ impl HostManager {
 }
 
 fn dns_servers_of(exit: &NodeId, node: &Node) -> Vec<SocketAddr> {
-    let peer = node.status().peer(exit, clock::now());
+    let peer = node.peering().peer(exit, clock::now());
     let addresses = peer.iter().flat_map(|peer| &peer.addresses);
     addresses
         .map(|address| SocketAddr::new(*address, name_service::PORT))

@@ -59,7 +59,7 @@ impl Offers {
         node: &mut Node,
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
-        node.check_prefix(offer.prefix)?;
+        node.membership().check_prefix(offer.prefix)?;
         let mut offers = self.0.clone();
         offers.retain(|other| other.prefix != offer.prefix);
         if let Some(other) = offers.iter().find(|other| other.subnet() == offer.subnet()) {
@@ -115,7 +115,7 @@ impl Offers {
         directory: &StateDirectory,
     ) -> Result<(), RequestError> {
         if !offers.is_empty() {
-            node.must_be_invited()?;
+            node.membership().must_be_invited()?;
         }
         state::save_offers(directory, &offers)?;
         self.0.clone_from(&offers);

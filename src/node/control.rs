@@ -207,7 +207,7 @@ async fn run(
         ready: Some(ready),
         ending: Ending::Stopped,
     };
-    if driver.node.status().view(clock::now()).is_revoked {
+    if driver.node.status(clock::now()).is_revoked {
         program.end(Ending::Revoked, &mut driver);
     }
     engine::run(&mut driver, &mut program).await;
@@ -219,7 +219,7 @@ async fn run(
         }
         Ending::Stopped if is_in_memory => {
             // The keys end here, so free the name and the address. A founder cannot leave.
-            let _is_founder = driver.node.leave(false, clock::now());
+            let _is_founder = driver.node.membership_mut().leave(false, clock::now());
             Shutdown::Down
         }
         Ending::Left if !is_in_memory => Shutdown::Leave,

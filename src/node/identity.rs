@@ -92,7 +92,10 @@ impl Node {
         self.control
             .call(|driver| {
                 let owner = driver.node.users().own();
-                Ok(Identity::of_member(driver.node.claims(), owner.as_ref()))
+                Ok(Identity::of_member(
+                    driver.node.membership().claims(),
+                    owner.as_ref(),
+                ))
             })
             .await
     }

@@ -150,9 +150,13 @@ impl Node {
     /// # Errors
     /// [`Error::Denied`] if the network is private.
     pub async fn link(&self) -> Result<String> {
-        let link = self
-            .control
-            .call(|driver| driver.node.link(clock::now()).map_err(Error::of_command));
+        let link = self.control.call(|driver| {
+            driver
+                .node
+                .membership_mut()
+                .link(clock::now())
+                .map_err(Error::of_command)
+        });
         Ok(link.await?.to_string())
     }
 
@@ -166,7 +170,9 @@ impl Node {
         let member = member.to_owned();
         let revoked = self.control.call(move |driver| {
             let change = driver
-                .transact(|driver| Ok(driver.node.revoke(&member, clock::now())?))
+                .transact(|driver| {
+                    Ok(driver.node.membership_mut().revoke(&member, clock::now())?)
+                })
                 .map_err(Error::of_call)?;
             change
                 .warnings

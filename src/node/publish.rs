@@ -208,7 +208,9 @@ fn check_name(node: &node::Node, name: &Name) -> Result<bool> {
         NameStatus::NodeName(_) => Err(Error::InUse(format!(
             "{name} is the name of a machine: choose another for the service"
         ))),
-        NameStatus::Waiting if node.naming().is_settled() && node.claims().roles.is_public() => {
+        NameStatus::Waiting
+            if node.naming().is_settled() && node.membership().claims().roles.is_public() =>
+        {
             Err(Error::Denied(format!(
                 "a node that has joined with the link can publish only shared services: ask an \
                  admin to share {name}"

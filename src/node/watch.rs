@@ -36,7 +36,7 @@ impl Node {
         let name: Name = parse(service)?;
         let mut zones = self
             .control
-            .call(|driver| Ok(driver.snapshots.subscribe_zones(&driver.node)))
+            .call(|driver| Ok(driver.subscribe_zones()))
             .await?;
         // The watch keeps asking, and reports the instances when an answer arrives.
         let _unanswered = zones.follow(name.clone()).await;

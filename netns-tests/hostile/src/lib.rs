@@ -129,7 +129,7 @@ impl Hostile {
     /// The other nodes, as a normal node lists them.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerView> {
-        self.node.status().view(Instant::now()).peers
+        self.node.status(Instant::now()).peers
     }
 
     /// The credentials of the node `name`, from its member record.

@@ -11,6 +11,7 @@ use wire::address_record::SealKey;
 use wire::call::{self, Call};
 use wire::{Dependence, NetworkId, NodeId, rendezvous};
 
+/// One call, from its first attempt to the answer.
 pub struct Caller {
     /// Two around midnight, because the listener's clock may show another day.
     slots: Vec<Slot>,
@@ -50,14 +51,17 @@ impl Caller {
         self.repeat_at = Some(now);
     }
 
+    /// Whether another member may answer in place of the listener.
     pub fn allows_stand_in(&self) -> bool {
         self.readers.len() > 1
     }
 
+    /// When the call began.
     pub fn began(&self) -> Instant {
         self.began
     }
 
+    /// Whether an answer has arrived.
     pub fn is_answered(&self) -> bool {
         self.repeat_at.is_none()
     }

@@ -33,12 +33,13 @@ pub const PUNCH_FIRST: u16 = 64;
 pub type Slot = [u8; 32];
 
 /// An action for a call or a meeting.
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum CallOutput {
+    /// Send a request to the DHT.
     Dht(DhtRequest),
-    OpenSockets {
-        first: SocketId,
-        count: u16,
-    },
+    /// Open UDP sockets with consecutive ids.
+    OpenSockets { first: SocketId, count: u16 },
+    /// Send a datagram, with a short time to live if one is given.
     Knock {
         remote: Remote,
         bytes: Vec<u8>,
@@ -63,9 +64,13 @@ pub fn own_side(
 
 /// Signs and seals our calls and answers.
 pub struct Writer<'a> {
+    /// The keys that sign it.
     pub identity: &'a Identity,
+    /// The network of both machines.
     pub network: NetworkId,
+    /// Its date, in seconds since 1970.
     pub unix_s: u64,
+    /// For its nonce.
     pub random: &'a mut Random,
 }
 

@@ -18,8 +18,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::call::Call;
 
+/// The facts from a call and its answer.
 pub struct MeetingParams {
+    /// Our addresses and our NAT.
     pub ours: Side,
+    /// The other machine's.
     pub theirs: Side,
     /// The transaction ID of our knocks.
     pub transaction: [u8; 12],
@@ -27,6 +30,7 @@ pub struct MeetingParams {
     pub seed: u64,
 }
 
+/// The hole punch that follows a call.
 pub struct Meeting {
     params: MeetingParams,
     strategy: Strategy,
@@ -217,6 +221,7 @@ impl Meeting {
         self.sockets
     }
 
+    /// The addresses and the NAT of the other machine.
     pub fn theirs(&self) -> &Side {
         &self.params.theirs
     }
@@ -236,6 +241,7 @@ impl Meeting {
         matches!(self.strategy, Strategy::Hopeless(_))
     }
 
+    /// When it is given up.
     pub fn end(&self) -> Instant {
         self.began
             + if self.is_hopeless() {
@@ -245,6 +251,7 @@ impl Meeting {
             }
     }
 
+    /// When the next knock is due.
     pub fn deadline(&self) -> Instant {
         self.next.min(self.end())
     }

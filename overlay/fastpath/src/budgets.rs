@@ -35,6 +35,7 @@ pub struct Budgets {
 }
 
 impl Budgets {
+    /// Budgets that share this rate, or that are unlimited.
     pub fn new(rate_max: Option<u64>) -> Self {
         Self {
             rate_max,
@@ -92,10 +93,12 @@ impl Budgets {
             .map(|(_, share)| share.budget)
     }
 
+    /// Forgets the budgets of the nodes that are no longer in use.
     pub fn retain(&mut self, is_used: impl Fn(&NodeId) -> bool) {
         self.shares.retain(|node, _| is_used(node));
     }
 
+    /// Whether no node has a budget.
     pub fn is_empty(&self) -> bool {
         self.shares.is_empty()
     }

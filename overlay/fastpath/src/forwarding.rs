@@ -37,6 +37,7 @@ pub struct Forward {
     pub label: u64,
     /// Remaining budget of the member that sends.
     pub budget: Arc<Budget>,
+    /// Counts the traffic of the circuit.
     pub carried: Arc<Relayed>,
 }
 
@@ -59,7 +60,7 @@ pub struct Budget {
 
 impl Budget {
     /// Charges the bytes of a packet or datagram. Returns false if the budget is exhausted.
-    pub(crate) fn take(&self, length: usize) -> bool {
+    pub fn take(&self, length: usize) -> bool {
         let length = length as i64;
         if self.left.fetch_sub(length, Relaxed) <= 0 {
             self.left.fetch_add(length, Relaxed);
@@ -69,7 +70,7 @@ impl Budget {
     }
 
     /// Whether to notify the Node that this budget is in use. Returns true once per refill.
-    pub(crate) fn should_notify(&self) -> bool {
+    pub fn should_notify(&self) -> bool {
         !self.is_notified.load(Relaxed) && !self.is_notified.swap(true, Relaxed)
     }
 
@@ -166,17 +167,20 @@ impl<T> LabelTable<T> {
         Some(label)
     }
 
+    /// The entry of a label, unless that was removed.
     pub fn get(&self, label: u64) -> Option<&T> {
         let (held, value) = self.slots.get(position_of(label))?.as_ref()?;
         (*held == label).then_some(value)
     }
 
+    /// Like [`Self::get`], for changes.
     pub fn get_mut(&mut self, label: u64) -> Option<&mut T> {
         self.changed.insert(position_of(label) / CHUNK);
         let (held, value) = self.slots.get_mut(position_of(label))?.as_mut()?;
         (*held == label).then_some(value)
     }
 
+    /// Frees a label, and returns its entry.
     pub fn remove(&mut self, label: u64) -> Option<T> {
         self.changed.insert(position_of(label) / CHUNK);
         let slot = self.slots.get_mut(position_of(label))?;
@@ -184,6 +188,7 @@ impl<T> LabelTable<T> {
             .map(|(_, value)| value)
     }
 
+    /// All labels that are in use, with their entries.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         self.slots
             .iter()

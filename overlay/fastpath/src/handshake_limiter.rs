@@ -108,6 +108,7 @@ pub struct HandshakeLimiter {
 }
 
 impl HandshakeLimiter {
+    /// A limiter with full budgets and a fresh secret for cookies.
     pub fn new(random: &mut Random, now: Instant) -> Self {
         let counts = Counts {
             second: AtomicU32::new(0),

@@ -32,7 +32,7 @@ pub(super) fn set_length(
 }
 
 /// Computes the checksum of an IPv4 header.
-pub(super) fn sum_ipv4(ip: &mut [u8]) {
+pub fn sum_ipv4(ip: &mut [u8]) {
     put(ip, 10, 0);
     let sum = Sum::default().with(ip).checksum();
     ip[10..12].copy_from_slice(&sum);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 /// Below this length, the queue to the Node accepts inputs of every class: about 20 ms of its work.
-pub(crate) const BACKLOG_SHARED: usize = 512;
+pub const BACKLOG_SHARED: usize = 512;
 /// Control messages cannot keep handshakes and notices from taking this many places in that queue.
-pub(crate) const BACKLOG_URGENT_MIN: usize = 384;
+pub const BACKLOG_URGENT_MIN: usize = 384;
 /// Places that handshakes cannot take from control messages, so that their flood does not stop all probes.
-pub(crate) const BACKLOG_MESSAGES_MIN: usize = 128;
+pub const BACKLOG_MESSAGES_MIN: usize = 128;
 
 /// Counters of a session must be below this: a word of the replay window stores only 32 bits of a
 /// counter's upper part.

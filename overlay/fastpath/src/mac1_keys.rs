@@ -24,6 +24,7 @@ pub struct Mac1Keys {
 }
 
 impl Mac1Keys {
+    /// Derives the keys of the node with this public key from the network's secrets.
     pub fn new(secrets: &Secrets, own: &NoisePublicKey) -> Self {
         let keys = secrets
             .all()
@@ -37,11 +38,7 @@ impl Mac1Keys {
 
     /// Verifies that a message with this epoch mark comes from a member, and that the limit allows
     /// it.
-    pub(crate) fn admit(
-        &self,
-        mark: u8,
-        passes: impl Fn(&MacKeys) -> bool,
-    ) -> Result<(), DropReason> {
+    pub fn admit(&self, mark: u8, passes: impl Fn(&MacKeys) -> bool) -> Result<(), DropReason> {
         let place = self
             .keys
             .iter()

@@ -32,10 +32,12 @@ impl Prefix {
             | u64::from(remote.address().map_or(0, |address| address.port()))
     }
 
+    /// The prefix in a [`Self::joiner_number`].
     pub fn of_joiner_number(number: u64) -> Self {
         Self(number >> 16)
     }
 
+    /// The /16 or /32 that contains it.
     pub fn wide(self) -> u64 {
         self.0 >> 16
     }

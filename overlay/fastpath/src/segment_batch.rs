@@ -23,6 +23,7 @@ const DATAGRAMS_MAX: usize = 64;
 /// The next destination of a datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Destination {
+    /// The peer, or the first hop of its circuit.
     pub remote: Remote,
     /// The label by which the remote, if it is a hop, knows the circuit.
     pub label: Option<u64>,

@@ -76,6 +76,7 @@ pub struct Session {
 }
 
 impl Session {
+    /// The session that a finished handshake yields.
     pub fn new(
         keys: &RawKeys,
         role: Role,

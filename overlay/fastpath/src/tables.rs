@@ -48,7 +48,9 @@ pub struct PeerShared {
     pub roaming_reported: AtomicBool,
     /// Set by a worker when this exit delivers a packet from the internet, and cleared by the Node.
     pub has_internet_packet: AtomicBool,
+    /// The shaper's latest measurements.
     pub shaping: SharedFigures,
+    /// Tells the Node of the first packet on an idle path.
     pub watch: TrafficWatch,
 }
 
@@ -159,6 +161,7 @@ pub struct PeerRow {
     pub remote: Option<Remote>,
     /// The path for packets, and the others that either side may have chosen.
     pub way: Option<Way>,
+    /// The further paths that shaped packets may take.
     pub other_ways: Vec<Way>,
     /// The paths over which packets are shaped; empty if they are not. Each has a way above.
     pub shaped_paths: Vec<Remote>,
@@ -176,7 +179,7 @@ pub struct PeerRow {
 
 impl PeerRow {
     /// Where to send datagrams on a path; `None` unless it is one of the peer's.
-    pub(crate) fn destination(&self, remote: Remote) -> Option<Destination> {
+    pub fn destination(&self, remote: Remote) -> Option<Destination> {
         self.way
             .iter()
             .chain(&self.other_ways)
@@ -188,7 +191,9 @@ impl PeerRow {
 /// A path, and the next destination of its datagrams: for a circuit, that is the first hop.
 #[derive(Debug, Clone, Copy)]
 pub struct Way {
+    /// The path, as the Node names it.
     pub remote: Remote,
+    /// Where its datagrams go.
     pub to: Destination,
 }
 
@@ -298,7 +303,7 @@ impl Routes {
     }
 
     /// The exit budgets of the peer at a position; `None` if it has no limit.
-    pub(crate) fn share(&self, peer: usize) -> Option<&ExitShare> {
+    pub fn share(&self, peer: usize) -> Option<&ExitShare> {
         self.shares.get(peer)?.as_ref()
     }
 
@@ -344,9 +349,13 @@ impl Routes {
 /// The snapshot.
 #[derive(Clone)]
 pub struct Tables {
+    /// Which peer or port gets a packet.
     pub routes: Arc<Routes>,
+    /// The peers, by their positions.
     pub peers: Vec<Option<PeerRow>>,
+    /// The sessions, by the positions in their receiver indices.
     pub sessions: Vec<Option<Arc<Session>>>,
+    /// The circuits that end here or pass through this node.
     pub labels: Labels,
     /// The nodes to which we have wires.
     pub vwires: BTreeMap<NodeId, VwireRoute>,
@@ -356,12 +365,16 @@ pub struct Tables {
     pub is_policy_complete: bool,
     /// The owner's filter for packets of peers; `None` if everything is open.
     pub inbound_filter: Option<Arc<InboundFilter>>,
+    /// Recognise the handshakes of members.
     pub mac1_keys: Arc<Mac1Keys>,
+    /// Protects the Node from floods of handshakes.
     pub handshake_limiter: Arc<HandshakeLimiter>,
     /// Whether our response to an initiation would exceed half of its length. Then the sender needs
     /// a cookie first, to limit amplification.
     pub response_is_long: bool,
+    /// Protects the Node from floods of address records.
     pub address_records: Arc<AddressRecordLimiter>,
+    /// Raised by the first packet on an idle path.
     pub traffic_alarm: Arc<TrafficAlarm>,
     /// Invites with which an enrolment may start, and their MAC keys.
     pub invites: Arc<Vec<(InviteId, [u8; 32])>>,
@@ -474,7 +487,8 @@ impl Tables {
         self.routes.own.contains(&address).then_some(filter)
     }
 
-    pub(crate) fn peer(&self, position: usize) -> Option<&PeerRow> {
+    /// The peer at a position.
+    pub fn peer(&self, position: usize) -> Option<&PeerRow> {
         self.peers.get(position)?.as_ref()
     }
 

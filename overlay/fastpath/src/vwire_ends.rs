@@ -98,6 +98,7 @@ impl Vwires {
         true
     }
 
+    /// Closes an end, if it is open.
     pub fn close(&mut self, end: &VwireEnd) {
         let Some(ends) = self.0.get_mut(&end.peer) else {
             return;
@@ -115,10 +116,12 @@ impl Vwires {
         self.0.keys().copied()
     }
 
+    /// Our ends of the wires to a node.
     pub fn ends_with(&self, node: &NodeId) -> Option<&VwireEnds> {
         self.0.get(node)
     }
 
+    /// Where the wires to each node lead. `position_of` finds a peer in the tables.
     pub fn routes(
         &self,
         own: NodeId,

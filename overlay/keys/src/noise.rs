@@ -25,7 +25,9 @@ impl From<snow::Error> for NoiseError {
 
 /// Raw keys of a finished handshake, one for each direction.
 pub struct RawKeys {
+    /// The key with which the initiator encrypts.
     pub outbound_of_initiator: Zeroizing<[u8; 32]>,
+    /// The key with which the responder encrypts.
     pub outbound_of_responder: Zeroizing<[u8; 32]>,
 }
 
@@ -79,6 +81,7 @@ impl<'a> Noise<'a> {
         })
     }
 
+    /// Begins a handshake that another node has initiated.
     pub fn responder(&self, random: &mut Random) -> Handshake {
         self.build(random, |builder| builder.build_responder())
     }
@@ -104,6 +107,7 @@ impl<'a> Noise<'a> {
 }
 
 impl Handshake {
+    /// Encrypts the next message of the handshake.
     pub fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, NoiseError> {
         let mut message = vec![0; MESSAGE_LENGTH_MAX];
         let length = self.0.write_message(payload, &mut message)?;
@@ -133,6 +137,7 @@ impl Handshake {
         self.read(message)
     }
 
+    /// Decrypts the next message of the handshake, and returns its payload.
     pub fn read(&mut self, message: &[u8]) -> Result<Vec<u8>, NoiseError> {
         let mut payload = vec![0; MESSAGE_LENGTH_MAX];
         let length = self.0.read_message(message, &mut payload)?;

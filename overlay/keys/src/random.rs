@@ -16,6 +16,7 @@ use std::time::Duration;
 pub struct Random(ChaCha20Rng);
 
 impl Random {
+    /// A generator that this seed determines.
     pub fn new(seed: [u8; 32]) -> Self {
         Self(ChaCha20Rng::from_seed(seed))
     }
@@ -33,10 +34,12 @@ impl Random {
         bytes
     }
 
+    /// The next number of 32 bits.
     pub fn u32(&mut self) -> u32 {
         self.0.next_u32()
     }
 
+    /// The next number of 64 bits.
     pub fn u64(&mut self) -> u64 {
         self.0.next_u64()
     }

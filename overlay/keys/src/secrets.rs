@@ -11,6 +11,7 @@ use wire::NetworkSecret;
 /// A secret that was replaced.
 #[derive(Debug, Clone)]
 pub struct PreviousSecret {
+    /// The secret of its epoch.
     pub secret: NetworkSecret,
     /// When it was replaced, in seconds since 1970. Only older versions read this from the state
     /// file.
@@ -38,6 +39,7 @@ impl Secrets {
         }
     }
 
+    /// The secrets from a state file.
     pub fn with_earlier(current: NetworkSecret, mut earlier: Vec<PreviousSecret>) -> Self {
         earlier.truncate(EARLIER_SECRETS_MAX);
         Self {
@@ -51,6 +53,7 @@ impl Secrets {
         self.permanent = Some(NetworkSecret::permanent(root));
     }
 
+    /// The secret that stays the same in all epochs.
     pub fn permanent(&self) -> Option<&NetworkSecret> {
         self.permanent.as_ref()
     }
@@ -67,6 +70,7 @@ impl Secrets {
         &self.current
     }
 
+    /// The secrets of earlier epochs that are still kept.
     pub fn earlier(&self) -> &[PreviousSecret] {
         &self.earlier
     }

@@ -16,7 +16,7 @@ use wire::limiter::TokenBucket;
 use wire::{Candidate, NodeId};
 
 #[derive(Default)]
-pub struct Meetings {
+pub(crate) struct Meetings {
     /// Lets the answers to our knocks pass the workers.
     pub(crate) token: KnockToken,
     running: BTreeMap<NodeId, Meeting>,
@@ -27,7 +27,7 @@ pub struct Meetings {
 
 /// The latest meeting with a peer that is still missing.
 #[derive(Debug, Clone)]
-pub struct LastMeeting {
+pub(crate) struct LastMeeting {
     pub theirs: Side,
     /// The strategy of its search, if there was one.
     pub search: Option<Strategy>,
@@ -138,7 +138,7 @@ impl Meetings {
     }
 
     /// Whether the two NATs have recently prevented a meeting with a node that is still missing.
-    pub fn has_failed_on_nats(&self, peers: &Peers, now: Instant) -> bool {
+    pub(crate) fn has_failed_on_nats(&self, peers: &Peers, now: Instant) -> bool {
         let is_missing = |(node, at)| peers.get(&node).is_none() && now < at + MEETING_MEMORY;
         self.hopeless_joiner.is_some_and(is_missing)
             || peers.missing().any(|it| it.is_behind_hopeless_nats(now))

@@ -69,7 +69,7 @@ impl Default for HopParams {
 }
 
 /// Our state as a hop.
-pub struct Relay {
+pub(crate) struct Relay {
     params: HopParams,
     /// Whether this machine is on a metered link.
     is_metered: bool,
@@ -121,7 +121,7 @@ impl Relay {
     }
 
     /// Sets new limits. Returns whether our link state has changed. Existing circuits stay open.
-    pub fn set_params(&mut self, params: HopParams) -> bool {
+    pub(crate) fn set_params(&mut self, params: HopParams) -> bool {
         self.budgets.set_rate(params.rate_max);
         std::mem::replace(&mut self.params, params).enabled != params.enabled
     }
@@ -218,7 +218,7 @@ impl Relay {
     }
 
     /// A worker relays again after a pause, or has found a budget exhausted.
-    pub fn refill_budgets(&mut self, now: Instant) {
+    pub(crate) fn refill_budgets(&mut self, now: Instant) {
         if self.next_refill.is_none() {
             self.budgets.refill(Budget::refill);
             self.budgets.wake();

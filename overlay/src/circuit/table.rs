@@ -10,7 +10,7 @@ use wire::NodeId;
 
 /// All circuits that end here or lead through us, by our label.
 #[derive(Default)]
-pub struct CircuitTable {
+pub(crate) struct CircuitTable {
     pub(super) entries: LabelTable<Circuit>,
     /// The workers' copy of `entries`.
     labels: Labels,
@@ -76,13 +76,13 @@ impl CircuitTable {
     }
 
     /// The first hop of an open circuit that ends here, and the hop's label for it.
-    pub fn first_hop(&self, label: u64) -> Option<(NodeId, u64)> {
+    pub(crate) fn first_hop(&self, label: u64) -> Option<(NodeId, u64)> {
         self.end(label)
             .and_then(|end| Some((end.hop, end.forward?)))
     }
 
     /// Hops of a circuit that ends here, nearest first.
-    pub fn hops_of(&self, label: u64) -> Vec<NodeId> {
+    pub(crate) fn hops_of(&self, label: u64) -> Vec<NodeId> {
         self.end(label)
             .map(|end| end.hops.clone())
             .unwrap_or_default()
@@ -109,14 +109,8 @@ impl CircuitTable {
     }
 
     /// Number of labels in use.
-    pub fn label_count(&self) -> usize {
+    pub(crate) fn label_count(&self) -> usize {
         self.entries.iter().count()
-    }
-
-    /// Number of circuits through us.
-    #[cfg(test)]
-    pub(crate) fn relayed_count(&self) -> usize {
-        self.relayed().count() / 2
     }
 
     /// The neighbours that we relay for, and the first hops of circuits to wanted peers.

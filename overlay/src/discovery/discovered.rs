@@ -7,9 +7,9 @@ use crate::limits::{
 };
 use crate::peers::Peers;
 use crate::{ConnectionManager, Context, Roster};
+use component::limits::CLOCK_SKEW_S;
 use fastpath::DropReason;
 use membership::Members;
-use membership::limits::CLOCK_SKEW_S;
 use nat::{Remote, Source, distinct};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,6 @@
 //! The side that starts a handshake: creates initiations, and consumes responses and cookie
 //! replies.
 
-use crate::Params;
 use crate::discovery::knocks::Knocks;
 use crate::limits::{
     COOKIES_PER_ATTEMPT_MAX, EARLIER_IN_USE_AFTER, EARLIER_TRIED, HANDSHAKE_LIFE, HANDSHAKE_RETRY,
@@ -9,7 +8,7 @@ use crate::limits::{
 };
 use crate::peer::{Peer, SentInitiation};
 use crate::peers::Peers;
-use crate::{Context, PeeringOutput, SessionTable, Transport};
+use crate::{Context, Params, PeeringOutput, SessionTable, Transport};
 use component::{ClockReading, ConnectState};
 use fastpath::DropReason;
 use fastpath::session::{Role, Session};
@@ -104,7 +103,7 @@ impl Initiator {
             return;
         };
 
-        let secrets = secrets_for(peer, attempts as usize, &context.members.network.secrets);
+        let secrets = secrets_for(peer, attempts as usize, &context.members.network().secrets);
         // The peer may have moved, unless this is the first attempt of a rekey.
         if !peer.is_connected() || attempts > 0 {
             context.transport.push(PeeringOutput::Locate {
@@ -504,7 +503,7 @@ pub(crate) fn read_response(
 }
 
 /// Sends an initiation again with the cookie that the peer requires.
-pub fn handle_cookie_reply(
+pub(crate) fn handle_cookie_reply(
     reply: &CookieReply,
     remote: Remote,
     sessions: &SessionTable,

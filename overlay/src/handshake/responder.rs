@@ -1,11 +1,10 @@
 //! The side that answers a handshake: consumes initiations and creates responses.
 
-use crate::Params;
 use crate::handshake::repeats::{CopyOutcome, Repeats};
 use crate::limits::UNLISTED_PEERS_MAX;
 use crate::peer::Peer;
 use crate::peer::runs::{Evidence, Run};
-use crate::{Context, PeeringOutput, Roster, SessionTable};
+use crate::{Context, Params, PeeringOutput, Roster, SessionTable};
 use component::ClockReading;
 use fastpath::session::{Role, Session};
 use fastpath::{DropReason, HandshakeLimiter, Mac1Keys};
@@ -29,7 +28,7 @@ const _: () = assert!(
 );
 
 /// The terms that we accept, and the protection against floods of initiations.
-pub struct Responder {
+pub(crate) struct Responder {
     /// Protects against floods of handshakes and enrolments.
     pub limiter: Arc<HandshakeLimiter>,
     pub(crate) mac1_keys: Arc<Mac1Keys>,
@@ -74,7 +73,7 @@ impl Responder {
     }
 
     /// Handles an initiation that a worker has admitted ([`fastpath::handshake_limiter`]).
-    pub fn handle_initiation(
+    pub(crate) fn handle_initiation(
         &mut self,
         initiation: &Initiation<'_>,
         remote: Remote,

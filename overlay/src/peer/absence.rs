@@ -50,18 +50,18 @@ impl Absence {
 
 impl Peer {
     /// Whether it has not answered for long, and no program waits for it.
-    pub fn is_absent(&self, now: Instant) -> bool {
+    pub(crate) fn is_absent(&self, now: Instant) -> bool {
         self.is_missing() && now >= self.absence.expected_until && !self.keep_reason.is_used(now)
     }
 
     /// Our latest meeting with it, while it is missing and the meeting is recent.
-    pub fn meeting(&self, now: Instant) -> Option<&LastMeeting> {
+    pub(crate) fn meeting(&self, now: Instant) -> Option<&LastMeeting> {
         let last = self.last_meeting.as_ref();
         last.filter(|it| self.is_missing() && now < it.began + MEETING_MEMORY)
     }
 
     /// Whether that meeting has failed because of the two NATs.
-    pub fn is_behind_hopeless_nats(&self, now: Instant) -> bool {
+    pub(crate) fn is_behind_hopeless_nats(&self, now: Instant) -> bool {
         self.meeting(now).is_some_and(|it| it.was_hopeless)
     }
 

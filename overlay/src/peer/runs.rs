@@ -12,7 +12,7 @@ use std::time::Instant;
 
 /// The runs of one peer.
 #[derive(Debug, Default)]
-pub struct Runs {
+pub(crate) struct Runs {
     /// The run of the latest initiation that we have accepted.
     current: Option<u32>,
     /// Whether our sessions are known to be with that run. A later run may have answered us.
@@ -79,7 +79,7 @@ impl Runs {
     }
 
     /// Whether two machines were running at the same time recently.
-    pub fn has_duplicate(&self, now: Instant) -> bool {
+    pub(crate) fn has_duplicate(&self, now: Instant) -> bool {
         self.duplicate
             .is_some_and(|at| now < at + DUPLICATE_REPORT_TIME)
     }

@@ -35,7 +35,7 @@ struct Encapsulation {
 
 /// The secrets shared with one peer, and the current exchange.
 #[derive(Default)]
-pub struct Secrecy {
+pub(crate) struct Secrecy {
     /// At most two, the latest last: the one in use and its successor.
     agreed: Vec<SharedSecret>,
     /// Seed of our key pair, until the peer replies to its public key.
@@ -74,7 +74,7 @@ impl Secrecy {
     }
 
     /// Whether the exchange has failed for longer than ordinary loss explains.
-    pub fn is_overdue(&self, now: Instant) -> bool {
+    pub(crate) fn is_overdue(&self, now: Instant) -> bool {
         self.missing_since
             .is_some_and(|since| now >= since + KEM_OVERDUE)
     }

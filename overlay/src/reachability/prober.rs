@@ -19,7 +19,7 @@ use wire::{Candidate, Dependence, NatProfile, NodeId, Ports};
 
 /// Finds out how other nodes can reach us.
 #[derive(Default)]
-pub struct Prober {
+pub(crate) struct Prober {
     reachability: Reachability,
     changes: Changes,
     pub(crate) sampler: Sampler,
@@ -55,7 +55,7 @@ impl Prober {
         }
     }
 
-    pub fn reachability(&self) -> &Reachability {
+    pub(crate) fn reachability(&self) -> &Reachability {
         &self.reachability
     }
 
@@ -177,7 +177,6 @@ impl Prober {
     }
 
     /// Sets whether this node is an anchor.
-    #[cfg(test)]
     pub(crate) fn set_anchor(&mut self, is_anchor: bool) {
         self.reachability.is_anchor = is_anchor;
     }

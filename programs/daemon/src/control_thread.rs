@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use hopmesh::engine::CallError;
 use hopmesh::engine::{Driver, Pending};
-use node::{CommandError, Node};
+use node::{Caller, CommandError};
 use platform::clock;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -52,10 +52,8 @@ pub(crate) struct ControlThread {
     is_admitted: Arc<AtomicBool>,
     /// Whether the user may only look, and must see no secret.
     pub(crate) is_viewer: bool,
-    /// The account that the log names for the decisions of these calls.
-    account: Option<String>,
-    /// The printed root key that these calls carry, if any.
-    root_key: Arc<[RecoveryKey]>,
+    /// The account that makes these calls, and the root key that it lends.
+    caller: Caller,
     pub(crate) outcome: Outcome,
 }
 
@@ -68,8 +66,7 @@ impl ControlThread {
             reserved: None,
             is_admitted: Arc::default(),
             is_viewer: false,
-            account: None,
-            root_key: Arc::default(),
+            caller: Caller::default(),
             outcome: Outcome::default(),
         }
     }
@@ -94,11 +91,8 @@ impl ControlThread {
     /// Names the account that the log shows for the decisions of these calls, and the root key that
     /// they may use. The node has that key only while it runs one of them.
     pub(crate) fn asked_by(self, account: Option<String>, root_key: Arc<[RecoveryKey]>) -> Self {
-        Self {
-            account,
-            root_key,
-            ..self
-        }
+        let caller = Caller { account, root_key };
+        Self { caller, ..self }
     }
 
     /// Runs `work` with the driver, and returns its result.
@@ -121,11 +115,11 @@ impl ControlThread {
     /// Like [`ControlThread::transact`], for a command of the Node.
     pub(crate) async fn change<T: Send + 'static>(
         &self,
-        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
+        command: impl FnOnce(&mut Driver, Instant) -> Result<T, CommandError> + Send + 'static,
     ) -> Result<T, Status> {
         self.transact(|driver| {
-            let done = command(&mut driver.node, clock::now())?;
-            driver.node.use_lent_root_key(clock::now());
+            let done = command(driver, clock::now())?;
+            driver.use_lent_root_key(clock::now());
             Ok(done)
         })
         .await
@@ -134,13 +128,14 @@ impl ControlThread {
     /// Waits a moment for the entries that this node has missed. The end of an admin makes those of
     /// its entries void that have not arrived.
     pub(crate) async fn catch_up(&self) -> Result<(), Status> {
-        self.wait_briefly(|driver| driver.node.is_caught_up()).await
+        self.wait_briefly(|driver| driver.membership().is_caught_up())
+            .await
     }
 
     /// Waits a moment for the addresses, links and reports of all members, which most nodes of a large
     /// network do not hold.
     pub(crate) async fn survey(&self) -> Result<(), Status> {
-        self.wait_briefly(|driver| driver.node.directory_mut().survey(clock::now()))
+        self.wait_briefly(|driver| driver.directory_mut().survey(clock::now()))
             .await
     }
 
@@ -179,22 +174,18 @@ impl ControlThread {
     ) -> Result<T, Status> {
         let (answer, result) = oneshot::channel();
         let (finished, effect) = oneshot::channel();
-        let (account, root_key) = (self.account.clone(), self.root_key.clone());
+        let caller = self.caller.clone();
         let job: Job = Box::new(move |daemon, driver| {
             // A caller that has given up takes its command for failed.
             if answer.is_closed() {
                 return;
             }
-            if !root_key.is_empty()
-                && let Err(error) = driver.node.lend_root_key(&root_key)
-            {
+
+            let mut answer = Some(answer);
+            let work = |driver: &mut Driver| answer.take().map(|it| work(daemon, driver, it));
+            if let (Err(error), Some(answer)) = (driver.call_as(&caller, work), answer) {
                 return drop(answer.send(Err(status(error))));
             }
-
-            driver.node.set_caller(account);
-            work(daemon, driver, answer);
-            driver.node.set_caller(None);
-            driver.node.return_root_key();
             let _caller_may_be_gone = finished.send(driver.take_effect());
         });
 

@@ -98,7 +98,7 @@ pub(crate) async fn run(
         .await;
     daemon.local_proxy.configure(&driver);
     daemon.viewers.configure(driver.settings());
-    daemon.vwires.restore(inherited, &mut driver.node);
+    daemon.vwires.restore(inherited, &mut driver);
 
     let (stop_server, stopped) = oneshot::channel::<()>();
     let services = grpc::services(jobs, daemon.viewers.clone());
@@ -171,7 +171,7 @@ impl Daemon {
         signals: Signals,
     ) -> (Self, mpsc::Sender<Job>) {
         if rego::IS_SUPPORTED {
-            driver.node.access_mut().handle_rego_support(clock::now());
+            driver.access_mut().handle_rego_support(clock::now());
         }
 
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
@@ -246,8 +246,8 @@ impl Daemon {
         drop((local_proxy, speedtest));
         if shutdown != Shutdown::Restart {
             // First, so that every neighbour gets the withdrawals of guests at once.
-            driver.node.begin_close(clock::now());
-            vwires.close_all(&mut driver.node);
+            driver.begin_close(clock::now());
+            vwires.close_all(&mut driver);
         }
         if shutdown != Shutdown::NewKeys {
             supervisor.announce_stop();
@@ -283,12 +283,12 @@ impl Daemon {
     fn review_wires(&mut self, driver: &mut Driver) -> bool {
         if self.vwires.needs_guest_network() {
             self.vwires
-                .review_guests(grpc::guest_network(driver), &mut driver.node);
+                .review_guests(grpc::guest_network(driver), driver);
         }
         if let Some(guests) = self.vwires.internet_access() {
             driver.set_internet_access(&guests);
         }
-        self.vwires.review(&mut driver.node, clock::now());
+        self.vwires.review(driver, clock::now());
 
         std::mem::replace(&mut self.reviewed_ends, self.vwires.len()) != self.vwires.len()
     }
@@ -324,9 +324,7 @@ impl Extension for Daemon {
             Input::Signal(SignalRequest::Stop) => self.end(Shutdown::Down, None, driver),
             Input::Signal(SignalRequest::Restart) => self.end(Shutdown::Restart, None, driver),
             Input::Signal(SignalRequest::Reload) => self.reload.request(None),
-            Input::Rego(results, request) => {
-                driver.node.access_mut().handle_rego(&request, results)
-            }
+            Input::Rego(results, request) => driver.access_mut().handle_rego(&request, results),
             Input::Sso(outcome) => self.sso.handle_outcome(outcome, driver),
             Input::Deadline | Input::Heartbeat => {}
         }
@@ -341,13 +339,13 @@ impl Extension for Daemon {
 
     fn handle_event(&mut self, event: Event, driver: &mut Driver) {
         match event {
-            Event::Ready => self.supervisor.announce_ready(&driver.node),
+            Event::Ready => self.supervisor.announce_ready(driver),
             Event::Node(event) => self.telemetry.events.note(&event),
             Event::Tables => {
                 self.vwires.invalidate();
                 self.review_ssh_client(driver);
             }
-            Event::DeviceGone(port) => self.vwires.handle_device_gone(port, &mut driver.node),
+            Event::DeviceGone(port) => self.vwires.handle_device_gone(port, driver),
         }
     }
 
@@ -365,7 +363,7 @@ impl Extension for Daemon {
 
         // These need no timer: the loop wakes often enough for the Node's review.
         let now = clock::now();
-        self.supervisor.review(&driver.node, now);
+        self.supervisor.review(driver, now);
         if now >= self.history.deadline() {
             self.history
                 .record(history::read(driver, now), clock::unix_s(), now);
@@ -375,9 +373,9 @@ impl Extension for Daemon {
             zeroize::zeroize_stack::<ERASED_STACK_SIZE>();
         }
 
-        self.renaming.review(&driver.node);
+        self.renaming.review(driver);
         self.speedtest.configure(driver);
-        if let Some(request) = driver.node.access_mut().poll_rego() {
+        if let Some(request) = driver.access_mut().poll_rego() {
             self.rego
                 .spawn(async { (rego::evaluate(&request).await, request) });
         }
@@ -389,7 +387,7 @@ impl Extension for Daemon {
 /// The status to print at the start. It has both mesh addresses, even if one of them is not in use.
 fn first_status(daemon: &Daemon, driver: &Driver) -> api::StatusReply {
     let mut status = grpc::status(daemon, driver, false);
-    let own = driver.node.claims();
+    let own = driver.membership().claims();
     status.node.get_or_insert_default().addresses =
         vec![own.ipv4.addr().to_string(), own.ipv6().to_string()];
     status
@@ -399,10 +397,10 @@ fn first_status(daemon: &Daemon, driver: &Driver) -> api::StatusReply {
 /// network.
 fn first_invite(driver: &mut Driver, is_new: bool) -> Option<String> {
     let admits = driver
-        .node
+        .membership()
         .admission()
         .is_ok_and(|admission| admission.is_open && admission.places > 0);
-    if let Ok(link) = driver.node.link(clock::now())
+    if let Ok(link) = driver.membership_mut().link(clock::now())
         && admits
     {
         return Some(link.to_string());

@@ -47,7 +47,7 @@ struct Sample {
 
 /// Reads the counters of all peers, and of this node's guests.
 pub(crate) fn read(driver: &Driver, now: Instant) -> Readings {
-    let view = driver.node.status().view(now);
+    let view = driver.status(now);
     // A machine with new keys has the address of its former self.
     let peers = view
         .peers

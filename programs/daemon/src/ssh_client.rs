@@ -28,7 +28,7 @@ impl SshClient {
 
     /// Call it when the policy or the settings may have changed.
     pub(crate) fn review(&mut self, driver: &Driver) {
-        let suffix = match driver.node.users().has_ssh_grant() {
+        let suffix = match driver.access().has_ssh_grant() {
             Some(true) => Zone::new(driver.settings().dns.suffix.trim_end_matches('.')),
             Some(false) => None,
             None => return,

@@ -61,7 +61,7 @@ pub(crate) struct Failure {
 
 impl Sso {
     pub(crate) fn new(driver: &mut Driver) -> Self {
-        driver.node.logins_mut().handle_support();
+        driver.users_mut().handle_login_support();
         let (sender, outcomes) = mpsc::channel(OUTCOMES_MAX);
         Self {
             issuers: Arc::default(),
@@ -75,7 +75,7 @@ impl Sso {
     /// Starts the Node's new tasks, and stops those that it no longer waits for.
     pub(crate) fn review(&mut self, driver: &mut Driver) {
         let mut has_new = false;
-        while let Some(LoginTask { ticket, work }) = driver.node.logins_mut().poll_task() {
+        while let Some(LoginTask { ticket, work }) = driver.users_mut().poll_task() {
             let source = Source::new(self.issuers.clone(), driver.web_connector());
             let is_check = is_check(&work);
             let task = tokio::spawn(run(ticket, work, source, self.sender.clone()));
@@ -85,7 +85,7 @@ impl Sso {
         }
 
         // The Node forgets idle logins at its regular review.
-        let next_review = Some(driver.node.next_review());
+        let next_review = Some(driver.next_review());
         if has_new | (std::mem::replace(&mut self.next_review, next_review) != next_review) {
             self.stop_unwanted(driver);
         }
@@ -98,8 +98,7 @@ impl Sso {
     }
 
     pub(crate) fn handle_outcome(&mut self, (ticket, outcome): Outcome, driver: &mut Driver) {
-        let mut logins = driver.node.logins_mut();
-        logins.handle_outcome(ticket, outcome, clock::now());
+        driver.handle_login_outcome(ticket, outcome, clock::now());
         self.stop_unwanted(driver);
     }
 
@@ -116,7 +115,7 @@ impl Sso {
     }
 
     fn stop_unwanted(&mut self, driver: &Driver) {
-        let is_unwanted = |ticket: &u64, _: &mut Running| !driver.node.logins().waits_for(*ticket);
+        let is_unwanted = |ticket: &u64, _: &mut Running| !driver.users().waits_for(*ticket);
         for (_, task) in self.tasks.extract_if(.., is_unwanted) {
             task.handle.abort();
         }

@@ -3,7 +3,8 @@
 
 use std::time::Instant;
 
-use node::{Node, PeerState};
+use hopmesh::engine::Driver;
+use node::PeerState;
 use platform::clock;
 use platform::notify::Notifier;
 
@@ -22,9 +23,9 @@ impl Supervisor {
         }
     }
 
-    pub(crate) fn announce_ready(&mut self, node: &Node) {
+    pub(crate) fn announce_ready(&mut self, driver: &Driver) {
         if self.notifier.interval().is_some() {
-            self.notifier.ready(&state(node));
+            self.notifier.ready(&state(driver));
         }
     }
 
@@ -35,11 +36,11 @@ impl Supervisor {
 
     /// Sends a heartbeat in the last third of its interval. The node is usually awake for other
     /// work by then.
-    pub(crate) fn review(&mut self, node: &Node, now: Instant) {
+    pub(crate) fn review(&mut self, driver: &Driver, now: Instant) {
         let interval = self.notifier.interval();
         if interval.is_some_and(|interval| now >= self.sent + interval * 2 / 3) {
             self.sent = now;
-            self.notifier.tick(&state(node));
+            self.notifier.tick(&state(driver));
         }
     }
 
@@ -50,8 +51,8 @@ impl Supervisor {
 
 /// The node's state in one line: its name and address, the number of connected peers, and whether
 /// there are problems.
-fn state(node: &Node) -> String {
-    let view = node.status().view(clock::now());
+fn state(driver: &Driver) -> String {
+    let view = driver.status(clock::now());
     let connected = view
         .peers
         .iter()

@@ -119,23 +119,23 @@ fn render(daemon: &Daemon, driver: &Driver) -> String {
         telemetry, vwires, ..
     } = daemon;
     let now = clock::now();
-    let view = driver.node.status().view(now);
+    let view = driver.status(now);
     let report = driver.report();
     let proxy = driver.services.proxy();
     let (connections, clients) = proxy.taken();
 
     metrics::render(&Observed {
         view: &view,
-        drops: &driver.node.drops(),
-        sent: driver.node.peering().sent(),
-        handshakes: driver.node.peering().handshakes(),
+        drops: &driver.drops(),
+        sent: driver.peering().sent(),
+        handshakes: driver.peering().handshakes(),
         events: &telemetry.events,
         dns: report.dns_counters,
         proxied_services: proxy.views().count(),
         proxied_connections: connections + clients,
         proxy: proxy.counters(),
         wires: vwires.counts(),
-        services: driver.node.naming().zone().services.len(),
+        services: driver.naming().zone().services.len(),
         problems: daemon.problems(driver, &view).len(),
         mtu: report.mtu,
         started_unix_s: clock::unix_s().saturating_sub(telemetry.uptime(now).as_secs()),

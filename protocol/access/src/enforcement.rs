@@ -145,7 +145,7 @@ pub fn add_service(inventory: &mut Inventory, zone: &Zone, name: &Name) {
 }
 
 /// The traffic to the port of a service.
-pub fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
+pub(crate) fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
     match protocol {
         Protocol::Tcp => Traffic::new(TCP, port),
         Protocol::Udp => Traffic::new(UDP, port),
@@ -155,6 +155,7 @@ pub fn traffic_to(protocol: Protocol, port: u16) -> Traffic {
 /// The nodes behind which the network's parties are.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Placement {
+    /// This node.
     pub own: NodeId,
     /// The exit that this node uses, or the node itself.
     pub exit: NodeId,
@@ -166,7 +167,7 @@ pub struct Placement {
     pub has_private_replica: bool,
 }
 
-pub struct Enforcement {
+pub(crate) struct Enforcement {
     document: Arc<Document>,
     pub(super) placement: Placement,
     pub flows: Arc<FlowTable>,

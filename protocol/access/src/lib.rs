@@ -12,23 +12,28 @@
 //! the membership, and a joiner gets it with its credential. While the ledger has only older
 //! versions, the node keeps the rules that it has, or denies everything if it has none.
 
+mod broadcast;
 mod enforcement;
 mod inbound;
 pub mod limits;
+mod queries;
 mod rego;
+mod reports;
+mod versions;
 
 pub use enforcement::Placement;
 pub use enforcement::add_named_services;
 pub use enforcement::add_service;
-pub use enforcement::inventory;
 pub use enforcement::period_of_former_names;
-pub use enforcement::traffic_to;
+pub(crate) use enforcement::traffic_to;
 pub use inbound::Exposure;
-pub use inbound::ports_of;
+pub use queries::AccessQueries;
 pub use rego::RegoRequest;
+pub use reports::MachinePolicy;
 
+use crate::broadcast::Broadcasts;
 use crate::limits::{REGO_PAIRS_MAX, REJECTION_INTERVAL, RESET_DELAY};
-use component::WaitReason;
+use component::{CommandError, WaitReason};
 use enforcement::Enforcement;
 use inbound::InboundState;
 use keys::Random;
@@ -68,6 +73,20 @@ pub struct PolicyView {
     pub is_outdated: bool,
 }
 
+impl PolicyView {
+    /// Fails until an admin has decided what other people may reach, even if that is everything.
+    ///
+    /// # Errors
+    /// [`CommandError::PolicyNeeded`] and [`CommandError::PolicyMissing`].
+    pub fn must_have_rules(&self) -> Result<(), CommandError> {
+        match &self.signed {
+            Some(files) if files.contains_key(RULES) => Ok(()),
+            Some(_) => Err(CommandError::PolicyNeeded),
+            None => Err(CommandError::PolicyMissing),
+        }
+    }
+}
+
 /// The state of access.
 pub struct Access {
     policy: PolicyView,
@@ -78,11 +97,11 @@ pub struct Access {
     /// The files that cannot be parsed or merged, or were dropped.
     file_problems: Vec<Problem>,
     /// `None` until it is needed: most networks have no policy.
-    pub enforcement: Option<Enforcement>,
+    enforcement: Option<Enforcement>,
     /// Whether there has been a reserved name or a private replica since the start. Both need a
     /// table even without a policy.
     needs_table: bool,
-    pub rego: RegoCache,
+    rego: RegoCache,
     /// Whether the inventory may have changed.
     is_inventory_old: bool,
     /// The times at which the former names in the inventory are the valid ones, in seconds since
@@ -95,10 +114,12 @@ pub struct Access {
     next_aging: Instant,
     /// Before this time, forbidden connections are not reset.
     resets_from: Instant,
-    pub inbound: InboundState,
+    inbound: InboundState,
+    broadcasts: Broadcasts,
 }
 
 impl Access {
+    /// Access before any version is read. `required` is the number of the latest one that we knew.
     pub fn new(required: Option<u64>, revision: Revision, now: Instant) -> Self {
         Self {
             policy: PolicyView::default(),
@@ -120,9 +141,11 @@ impl Access {
             next_aging: now + FLOW_AGE_INTERVAL,
             resets_from: now + RESET_DELAY,
             inbound: InboundState::new(now),
+            broadcasts: Broadcasts::default(),
         }
     }
 
+    /// The policy that applies.
     pub fn policy(&self) -> &PolicyView {
         &self.policy
     }
@@ -150,7 +173,7 @@ impl Access {
         self.required = number;
     }
 
-    pub fn report(&self) -> &PolicyReport {
+    pub(crate) fn report(&self) -> &PolicyReport {
         &self.report
     }
 
@@ -194,7 +217,7 @@ impl Access {
             return false;
         }
 
-        let ledger = &members.ledger;
+        let ledger = members.ledger();
         let history = Arc::new(History::new(ledger.verdict().versions.clone()));
         let signed = history.merged(&history.heads());
         self.policy.void = ledger.void_versions().collect();
@@ -271,6 +294,7 @@ impl Access {
     /// Ages flows if that is due. Returns whether the peers' budgets for rejections must be
     /// refilled.
     pub fn handle_timeout(&mut self, unix_s: u64, now: Instant) -> bool {
+        self.inbound.age_flows(now);
         let must_age = self.enforcement.is_some() && now >= self.next_aging;
         if must_age && let Some(enforcement) = &self.enforcement {
             enforcement.filter.age_flows();
@@ -325,10 +349,12 @@ impl Access {
         }
     }
 
+    /// The next questions for the Rego documents.
     pub fn poll_rego(&mut self) -> Option<RegoRequest> {
         self.rego.poll_request()
     }
 
+    /// Handles the answers to those.
     pub fn handle_rego(&mut self, request: &RegoRequest, results: RegoResults) {
         self.rego.handle_results(request, results);
         self.is_inventory_old = true;
@@ -357,6 +383,7 @@ impl Access {
         self.policy.files.is_some() && !self.rego.is_pending(sender) && !is_early
     }
 
+    /// The problems of the policy on this node.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = self.file_problems.clone();
         if self.policy.is_outdated {

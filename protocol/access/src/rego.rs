@@ -19,7 +19,7 @@ pub struct RegoRequest {
 }
 
 #[derive(Default)]
-pub struct RegoCache {
+pub(crate) struct RegoCache {
     documents: Arc<PolicyFiles>,
     /// A pair is evaluated again only if a document or one of the machines changes.
     pub(super) results: RegoResults,
@@ -152,7 +152,7 @@ impl RegoCache {
     }
 
     /// Whether an answer about a peer is missing.
-    pub fn is_pending(&self, peer: &NodeId) -> bool {
+    pub(crate) fn is_pending(&self, peer: &NodeId) -> bool {
         let is_new = !self.documents.is_empty()
             && self
                 .peers

@@ -2,9 +2,10 @@
 //! intermediates, and an admin signs the certificates of names: with the root key if it has it.
 
 use super::{Certificates, CertificatesOutput, Context};
-use crate::limits::{CERTIFICATE_SIGNATURE_RATE, INTERMEDIATE_LIFE_DAYS};
+use crate::limits::CERTIFICATE_SIGNATURE_RATE;
 use crate::store::intermediate_days;
 use crate::x509::{self, Key, Level};
+use membership::limits::INTERMEDIATE_LIFE_DAYS;
 use std::time::Instant;
 use wire::certificate::{CertificateMessage, PublicKey, Refusal, Signed, Subject};
 use wire::{Claims, Name, NodeId, ShardKey};
@@ -204,7 +205,11 @@ impl Context<'_> {
             || ownership.hosts.is_some()
             || requester.node == self.own().node
             || (requester.roles.is_ephemeral && self.naming.is_settled())
-            || (!self.known.covers(ShardKey::of_name(name.as_str())) && (self.was_asked)(name));
+            || (!self
+                .directory
+                .known_shard()
+                .covers(ShardKey::of_name(name.as_str()))
+                && self.directory.was_asked(name, self.now));
         is_settled && !ownership.is_guest && ownership.admits(requester, name)
     }
 }

@@ -13,43 +13,81 @@
 
 mod issuing;
 pub mod limits;
+mod queries;
 mod requesting;
 mod status;
 mod store;
 pub mod x509;
 
-pub use problem::CertificateError;
-pub use store::{Certificate, SavedCertificates};
+pub(crate) use problem::CertificateError;
+pub use queries::CertificatesQueries;
+pub use store::Certificate;
+pub use store::SavedCertificates;
+pub(crate) use store::Store;
 
-use crate::limits::{ADMIN_DAYS_MAX, CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
+use crate::limits::{CERTIFICATE_MESSAGE_RATE, CERTIFICATE_RETRY};
+use directory::Directory;
 use ed25519_dalek::SigningKey;
 use ledger::AuthorityTerms;
-use membership::Members;
+use membership::limits::ADMIN_DAYS_MAX;
+use membership::{Members, MembershipQueries};
 use naming::Naming;
 use overlay::Peers;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
-use store::{Leaf, Store};
+use store::Leaf;
 use wire::certificate::{CertificateMessage, Refusal, Subject};
 use wire::limiter::TokenBucket;
-use wire::{Claims, Name, NodeId, Shard};
+use wire::{Claims, Name, NodeId};
 
-/// The state of other components that this one reads.
-pub struct Context<'a> {
-    pub members: &'a Members,
-    pub is_revoked: bool,
-    /// The root key, if it is stored or lent.
-    pub root: Option<&'a SigningKey>,
+/// The state of the other components, as far as certificates read it.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    /// The members, and the root key.
+    pub membership: MembershipQueries<'a>,
+    /// The owners of names.
     pub naming: &'a Naming,
+    /// The names that have been looked up.
+    pub directory: &'a Directory,
+    /// The peers.
     pub peers: &'a Peers,
-    /// The shard whose names are complete on this node.
-    pub known: Shard,
-    /// Whether a name in another shard has been looked up.
-    pub was_asked: &'a dyn Fn(&Name) -> bool,
+}
+
+/// The [`View`] at the time of one input.
+pub struct Context<'a> {
+    members: &'a Members,
+    is_revoked: bool,
+    /// The root key, if it is stored or lent.
+    root: Option<&'a SigningKey>,
+    naming: &'a Naming,
+    peers: &'a Peers,
+    directory: &'a Directory,
+    now: Instant,
     /// Which CA applies, and how long admins may certify.
-    pub terms: AuthorityTerms,
+    terms: AuthorityTerms,
     /// This machine's own clock, in days since 1970.
-    pub today: u32,
+    today: u32,
+}
+
+impl<'a> View<'a> {
+    /// The context of an input at `now`.
+    #[must_use]
+    pub fn context(self, now: Instant) -> Context<'a> {
+        let (membership, members) = (self.membership.state(), self.membership.members());
+        let day = self.membership.clock().system_s(now) / x509::DAY_S;
+        Context {
+            members,
+            is_revoked: membership.is_revoked(),
+            root: membership.root_key_for_duties(now),
+            naming: self.naming,
+            peers: self.peers,
+            directory: self.directory,
+            now,
+            terms: members.authority_terms(),
+            // No certificate begins after day 65535, so later days need not be told apart.
+            today: u16::try_from(day).unwrap_or(u16::MAX).into(),
+        }
+    }
 }
 
 /// One action.
@@ -70,9 +108,9 @@ pub enum CertificatesOutput {
 
 /// The certificates of this node, and its requests.
 pub struct Certificates {
-    pub store: Store,
+    store: Store,
     /// When the next round is due.
-    pub next_round: Instant,
+    next_round: Instant,
     /// Rounds since the last progress.
     failed_rounds: u32,
     /// Counts all rounds, so that each round asks different nodes.
@@ -92,6 +130,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
+    /// The certificates for a zone. `root` is the network's public key, and `own` this node's key.
     pub fn new(
         zone: String,
         saved: SavedCertificates,
@@ -130,6 +169,7 @@ impl Certificates {
         Ok(())
     }
 
+    /// Requests the CA's certificate, and connects to admins if necessary.
     pub fn request_authority(&mut self, now: Instant) {
         self.is_authority_wanted = true;
         self.restart(now);
@@ -139,6 +179,25 @@ impl Certificates {
     pub fn restart(&mut self, now: Instant) {
         self.failed_rounds = 0;
         self.next_round = now;
+    }
+
+    /// Drops the certificates of earlier generations of the CA. Call it before each input.
+    pub fn discard_outdated(&mut self, context: &Context<'_>) {
+        if self.store.discard_before(context.terms.generation) {
+            self.outputs.push_back(CertificatesOutput::Write);
+        }
+    }
+
+    /// The content of the state file.
+    #[must_use]
+    pub fn saved(&self) -> &SavedCertificates {
+        &self.store.saved
+    }
+
+    /// When the next round is due.
+    #[must_use]
+    pub fn deadline(&self) -> Instant {
+        self.next_round
     }
 
     /// Returns the next action. Call it after each input, until there is none.
@@ -289,8 +348,8 @@ impl Context<'_> {
     fn invited_peers(&self) -> Vec<NodeId> {
         self.peers
             .connected()
-            .filter(|peer| !self.members.is_public(&peer.node))
-            .map(|peer| peer.node)
+            .filter(|peer| !self.members.is_public(&peer.node()))
+            .map(|peer| peer.node())
             .collect()
     }
 

@@ -8,10 +8,6 @@ use wire::limiter::Rate;
 pub const AUTHORITY_FIRST_DAY: u16 = 18_262;
 /// Lifetime of the CA's certificate in days: a century, because people install it by hand.
 pub const AUTHORITY_LIFE_DAYS: u32 = 36_525;
-/// Lifetime of an intermediate in days. One that must end sooner begins in the past.
-pub const INTERMEDIATE_LIFE_DAYS: u32 = 730;
-/// The most that it can choose, and the choice of version 0.2.
-pub const ADMIN_DAYS_MAX: u16 = INTERMEDIATE_LIFE_DAYS as u16;
 /// Lifetime of a name's certificate in days. Browsers permit 398.
 pub const CERTIFICATE_LIFE_DAYS: u32 = 365;
 /// Certificates are renewed at this age in days, so that they outlast eleven months without their

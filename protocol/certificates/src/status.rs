@@ -9,7 +9,11 @@ use wire::certificate::Refusal;
 
 impl Certificates {
     /// Why the certificate of a name, or the CA if `name` is `None`, is missing or not renewed.
-    pub fn why_missing(&self, name: Option<&Name>, context: &Context<'_>) -> CertificateError {
+    pub(crate) fn why_missing(
+        &self,
+        name: Option<&Name>,
+        context: &Context<'_>,
+    ) -> CertificateError {
         if let Some(Err(error)) = name.map(|name| context.check_request(name)) {
             return error;
         }
@@ -38,7 +42,7 @@ impl Certificates {
     }
 
     /// The days until half of this admin's intermediate has passed, if that is soon.
-    pub fn days_until_root_key(&self, context: &Context<'_>) -> Option<u32> {
+    pub(crate) fn days_until_root_key(&self, context: &Context<'_>) -> Option<u32> {
         let end = self.store.intermediate_end();
         let days = end.saturating_sub(context.today + context.admin_days() / 2);
         (days <= ROOT_KEY_WARNING_DAYS.min(context.admin_days() / 4)).then_some(days)

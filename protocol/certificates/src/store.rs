@@ -1,10 +1,9 @@
 //! The certificates that this node holds. Each has been verified up to the root key.
 
-use crate::limits::{
-    CERTIFICATE_LIFE_DAYS, CERTIFICATE_RENEWAL_DAYS, CERTIFICATES_KEPT_MAX, INTERMEDIATE_LIFE_DAYS,
-};
+use crate::limits::{CERTIFICATE_LIFE_DAYS, CERTIFICATE_RENEWAL_DAYS, CERTIFICATES_KEPT_MAX};
 use crate::x509::{self, DAY_S, Key, Level};
 use ed25519_dalek::SigningKey;
+use membership::limits::INTERMEDIATE_LIFE_DAYS;
 use minicbor::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -112,7 +111,7 @@ impl Store {
     }
 
     /// Discards all certificates if their CA is older than this generation. Returns whether it did.
-    pub fn discard_before(&mut self, generation: u16) -> bool {
+    pub(crate) fn discard_before(&mut self, generation: u16) -> bool {
         let is_replaced = |it: &mut Authority| x509::generation_of(it) < generation;
         if self.saved.authority.take_if(is_replaced).is_none() {
             return false;
@@ -199,7 +198,7 @@ impl Store {
         self.assemble(name, self.leaf(name)?)
     }
 
-    pub fn is_valid(&self, name: &Name, today: u32) -> bool {
+    pub(crate) fn is_valid(&self, name: &Name, today: u32) -> bool {
         self.leaf(name)
             .is_some_and(|leaf| leaf.days(name).contains(&today))
     }

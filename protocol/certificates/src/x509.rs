@@ -13,10 +13,9 @@ mod form;
 #[cfg(test)]
 mod samples;
 
-use crate::limits::{
-    AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS, INTERMEDIATE_LIFE_DAYS,
-};
+use crate::limits::{AUTHORITY_FIRST_DAY, AUTHORITY_LIFE_DAYS, CERTIFICATE_LIFE_DAYS};
 use form::Form;
+use membership::limits::INTERMEDIATE_LIFE_DAYS;
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{Signature, SigningKey};
 use p256::pkcs8::EncodePrivateKey;
@@ -77,7 +76,8 @@ impl Key {
         )
     }
 
-    pub(crate) fn public(&self) -> PublicKey {
+    /// Its public key.
+    pub fn public(&self) -> PublicKey {
         let point = self.0.verifying_key().to_sec1_point(false);
         <[u8; 65]>::try_from(point.as_bytes())
             .expect("an uncompressed point has 65 bytes")
@@ -129,7 +129,7 @@ impl Level<'_> {
 }
 
 /// Derives the CA of a zone. The result depends only on the arguments.
-pub(crate) fn derive_authority(
+pub fn derive_authority(
     root: &ed25519_dalek::SigningKey,
     zone: &str,
     generation: u16,

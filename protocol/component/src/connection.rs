@@ -8,10 +8,12 @@ use std::time::Instant;
 pub struct Connection {
     /// Whether there is a session and a path.
     pub is_connected: bool,
+    /// Our progress towards a session.
     pub connect_state: ConnectState,
 }
 
 impl Connection {
+    /// The state that `status` shows.
     pub fn state(&self, now: Instant) -> PeerState {
         match self.connect_state {
             _ if self.is_connected => PeerState::Connected,

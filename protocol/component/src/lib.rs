@@ -9,6 +9,7 @@ pub mod limits;
 pub mod state;
 mod wait;
 
+pub use clock::Clock;
 pub use clock::ClockReading;
 pub use command::CommandError;
 pub use command::Selected;

@@ -114,7 +114,7 @@ impl Applications {
 }
 
 impl Directory {
-    pub fn put_app_record(
+    pub(crate) fn put_app_record(
         &mut self,
         name: &AppRecordName,
         value: &[u8],
@@ -128,15 +128,11 @@ impl Directory {
         if context.members.is_public(&self.own) {
             return Err(AppRecordError::Public);
         }
-        if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX {
-            return Err(AppRecordError::TooLong);
-        }
+        self.must_have_room(name, value, ttl.is_some())?;
 
         let ttl_s = ttl.map(lease_ttl_s).transpose()?;
         let node = self.own;
         let key = key_of_app_record(node, name, ttl.is_some());
-        self.check_name_quotas(name, &key)?;
-
         let Some(ttl_s) = ttl_s else {
             let value = ByteVec::from(value.to_vec());
             let is_new = self.applications.own.insert(name.clone(), value.clone()) != Some(value);
@@ -159,7 +155,7 @@ impl Directory {
         Ok(())
     }
 
-    pub fn delete_app_record(
+    pub(crate) fn delete_app_record(
         &mut self,
         name: &AppRecordName,
         context: &Context<'_>,
@@ -187,11 +183,11 @@ impl Directory {
         self.applications.own.get(name).map(|value| &value[..])
     }
 
-    pub fn has_current_app_records(&self) -> bool {
+    pub(crate) fn has_current_app_records(&self) -> bool {
         self.applications.next.is_none()
     }
 
-    pub fn find_app_record(
+    pub(crate) fn find_app_record(
         &mut self,
         name: &AppRecordName,
         context: &Context<'_>,
@@ -295,6 +291,22 @@ impl Directory {
         self.registry
             .get(key)
             .is_some_and(|record| !record.is_tombstone())
+    }
+
+    /// Checks that an application record of this node fits into a record and into our quotas.
+    ///
+    /// # Errors
+    /// [`AppRecordError`].
+    pub fn must_have_room(
+        &self,
+        name: &AppRecordName,
+        value: &[u8],
+        is_leased: bool,
+    ) -> Result<(), AppRecordError> {
+        if name.as_str().len() + value.len() > APP_RECORD_LENGTH_MAX {
+            return Err(AppRecordError::TooLong);
+        }
+        self.check_name_quotas(name, &key_of_app_record(self.own, name, is_leased))
     }
 
     /// Fails if a new record would exceed a quota. The namespace's quota protects the programs on

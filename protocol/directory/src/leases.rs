@@ -199,7 +199,7 @@ pub(super) fn is_acceptable(record: &Record, context: &Context<'_>) -> bool {
         // them again and again.
         Authority::AnyAdmin
             if body.kind == Kind::Attestation
-                && context.members.ledger.is_former_admin(&body.owner) =>
+                && context.members.ledger().is_former_admin(&body.owner) =>
         {
             context.members.credentials(&body.owner).is_some()
         }

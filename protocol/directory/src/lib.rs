@@ -26,6 +26,7 @@
 
 mod app_record;
 mod app_records;
+mod commands;
 mod dozing;
 mod ephemeral;
 mod gossip;
@@ -46,13 +47,16 @@ pub use app_record::AppRecord;
 pub use app_record::AppRecords;
 pub use app_record::OwnAppRecord;
 pub use app_records::AppRecordError;
+pub use commands::DirectoryCommands;
+pub use commands::DirectoryQueries;
+pub use commands::HeldView;
 pub use lighthouses::Candidacy;
 pub use lookup::LookupAnswer;
 pub use sharding::PathTerms;
 
 use app_records::Applications;
-use component::WaitReason;
 use component::state::StateFile;
+use component::{Clock, WaitReason};
 use dozing::{Dozing, Renewals};
 use ed25519_dalek::SigningKey;
 use fastpath::DropReason;
@@ -60,7 +64,7 @@ use gossip::Gossip;
 use keys::{Identity, Random};
 use lighthouses::Lighthouses;
 use lookup::Lookups;
-use membership::Members;
+use membership::{Members, Membership};
 use neighbours::Neighbours;
 use peers::DirectoryPeers;
 use registry::Registry;
@@ -76,18 +80,38 @@ use wire::{Kind, Name, NodeId, Record};
 
 /// The state of the other components, as far as the directory reads it.
 pub struct Context<'a> {
-    pub members: &'a Members,
-    pub is_revoked: bool,
+    members: &'a Members,
+    is_revoked: bool,
     /// Returns the service names that this node publishes under or claims.
-    pub own_services: &'a dyn Fn() -> BTreeSet<Name>,
+    own_services: &'a dyn Fn() -> BTreeSet<Name>,
     /// The network time, in seconds since 1970.
-    pub network_s: u64,
+    network_s: u64,
     /// This machine's own clock, in seconds since 1970.
-    pub system_s: u64,
+    system_s: u64,
+}
+
+impl<'a> Context<'a> {
+    /// The state at `now`.
+    #[must_use]
+    pub fn new(
+        membership: &'a Membership,
+        own_services: &'a dyn Fn() -> BTreeSet<Name>,
+        clock: Clock,
+        now: Instant,
+    ) -> Self {
+        Self {
+            members: membership.members(),
+            is_revoked: membership.is_revoked(),
+            own_services,
+            network_s: clock.network_s(now),
+            system_s: clock.system_s(now),
+        }
+    }
 }
 
 /// One action. Actions must be carried out in order, before the next input.
 #[derive(Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DirectoryOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },
@@ -195,6 +219,7 @@ impl Directory {
         }
     }
 
+    /// All records that this node holds.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }

@@ -92,6 +92,7 @@ impl Directory {
             .map(|(node, access)| (*node, *access))
     }
 
+    /// Whether a member holds the soft state of all others.
     pub fn is_lighthouse(&self, node: &NodeId) -> bool {
         self.peers.is_large && self.has_lighthouse_lease(node)
     }

@@ -99,9 +99,9 @@ pub const AGE_SLACK: Duration = Duration::from_secs(10);
 pub const LOOKUP_RECORDS_PER_SECOND: u32 = 256;
 /// A dozing node compares all records after this long, in case gossip has lost a change. That costs
 /// about a kilobyte for each service.
-pub(crate) const DOZE_TIME: Duration = Duration::from_secs(3600);
+pub const DOZE_TIME: Duration = Duration::from_secs(3600);
 /// If no comparison succeeds within this time, the names of expired services end anyway.
-pub(crate) const WAKING_TIME: Duration = Duration::from_secs(60);
+pub const WAKING_TIME: Duration = Duration::from_secs(60);
 /// Leases that expire within this time of each other are processed together, to save wake-ups.
 pub const LEASE_SLACK: Duration = Duration::from_millis(500);
 /// The state of leases is written this long after a change. The file is large and only protects
@@ -131,38 +131,38 @@ pub const NEIGHBOUR_SUGGESTIONS_MAX: usize = 8;
 pub const HOP_CANDIDATES_MAX: usize = 2;
 
 /// A large network has one lighthouse for this many members, up to [`LIGHTHOUSES_MAX`].
-pub(crate) const MEMBERS_PER_LIGHTHOUSE: usize = 16;
+pub const MEMBERS_PER_LIGHTHOUSE: usize = 16;
 /// Maximum number of lighthouses that a network wants. Each keeps sessions with all others, and
 /// advertises these links.
 pub const LIGHTHOUSES_MAX: usize = LINKS_ADVERTISED_MAX;
 /// Lifetime of a lighthouse's record in seconds. It is renewed at half of that.
-pub(crate) const LIGHTHOUSE_TTL_S: u32 = 1800;
+pub const LIGHTHOUSE_TTL_S: u32 = 1800;
 /// At first, volunteers fill 1/N of the empty places in each review. They must not outnumber
 /// the places, even if their leases take many seconds to spread.
-pub(crate) const VOLUNTEER_DIVISOR: u64 = 4;
+pub const VOLUNTEER_DIVISOR: u64 = 4;
 /// A member's chance to volunteer doubles at this interval, because few members may be fit.
-pub(crate) const VOLUNTEER_DOUBLING: Duration = Duration::from_secs(10);
+pub const VOLUNTEER_DOUBLING: Duration = Duration::from_secs(10);
 /// Number of lighthouses on TCP port 443 that a network wants, even if they rank low.
 pub const WEB_LIGHTHOUSES: usize = 2;
 /// A member displaces a lighthouse of lower rank after it has been fit for so long, so that a laptop
 /// does not whenever it wakes.
-pub(crate) const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
+pub const DISPLACEMENT_DELAY: Duration = Duration::from_secs(600);
 /// It waits this much longer for each member that has joined before it. The best candidates then come
 /// first, and one at a time: each new lighthouse fetches everything, and moves leaves.
-pub(crate) const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(15);
+pub const DISPLACEMENT_STAGGER: Duration = Duration::from_secs(15);
 /// For this long after its start, one of the earliest members becomes a lighthouse without a delay,
 /// and ranks as an anchor. An overloaded network has recovered by then.
-pub(crate) const RETURN_TIME: Duration = Duration::from_secs(300);
+pub const RETURN_TIME: Duration = Duration::from_secs(300);
 /// A leaf that has had peers but no lighthouse for so long holds all soft state itself. It must first
 /// give up those that have crashed, and wait for an election.
-pub(crate) const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);
+pub const LIGHTHOUSE_PATIENCE: Duration = Duration::from_secs(150);
 /// After a person has asked about all machines, a node holds their soft state for so long.
-pub(crate) const SURVEY_LIFE: Duration = Duration::from_secs(600);
+pub const SURVEY_LIFE: Duration = Duration::from_secs(600);
 /// If no soft state with a new key has arrived for so long, a node takes its own as complete, even if
 /// the network changes so fast that no comparison has found it equal to a peer's.
-pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
+pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of members whose new locations a lighthouse sends to one leaf. New ones displace the oldest.
-pub(crate) const FOLLOWED_MEMBERS_MAX: usize = 32;
+pub const FOLLOWED_MEMBERS_MAX: usize = 32;
 
 /// Answers to calls. Each costs 30 kB, and sends a few knocks to addresses of the caller's choice.
 pub const ANSWER_RATE: Rate = Rate::every(Duration::from_secs(20), 30);

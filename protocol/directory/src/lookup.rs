@@ -96,6 +96,7 @@ impl Query {
 
 /// A message that answers a query ([`Message::Found`]).
 pub struct LookupAnswer<'a> {
+    /// The number of the query that it answers.
     pub nonce: u16,
     /// Number of records in the whole answer; `None` if the peer does not hold the name's shard.
     pub count: Option<u8>,
@@ -148,7 +149,7 @@ impl Lookups {
 }
 
 impl Directory {
-    pub fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
+    pub(crate) fn find(&mut self, name: &Name, context: &Context<'_>, now: Instant) -> bool {
         let key = LookupName::from(name);
         if self.knows(name) || self.is_fresh(&key, now) {
             if let Some(lookup) = self.lookups.names.get_mut(&key) {

@@ -287,7 +287,7 @@ impl Directory {
 
     /// The sequence for our next record with this key: higher than any that an earlier run may have
     /// signed without writing it.
-    pub(crate) fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
+    pub fn next_sequence(&self, key: &Key, now: Instant) -> u64 {
         // An expired lease is forgotten at some point. If we reused its sequences, nodes that still
         // remember them would reject our record, and an old record could become valid again.
         let passed = if key.kind.can_be_withdrawn() || key.kind == Kind::Member {

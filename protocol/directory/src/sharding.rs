@@ -43,8 +43,11 @@ pub(super) struct Sharding {
 /// The fields of a pong that concern the packets between it and a peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PathTerms {
+    /// Whether its sender reads shaped packets.
     pub accepts_shaping: bool,
+    /// Whether its sender is on a metered link.
     pub is_metered: bool,
+    /// Why its sender wants packets over a stream.
     pub stream: Option<StreamRequest>,
 }
 
@@ -149,7 +152,7 @@ impl Directory {
 
     /// Whether the network is sharded, as far as we can see: we or a connected peer hold less than
     /// everything.
-    pub(crate) fn is_sharded(&self) -> bool {
+    pub fn is_sharded(&self) -> bool {
         self.registry.shard() != Shard::WHOLE || self.peers.is_any_sharded()
     }
 

@@ -4,8 +4,8 @@ use super::{AppRecordError, Context, Directory, DirectoryOutput, LookupAnswer};
 use crate::limits::SYNC_RETRY;
 use component::{ConnectState, Connection};
 use keys::{Identity, Random};
-use membership::{Members, grant};
-use node::admission;
+use membership::Members;
+use membership::fixture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use wire::control::{Message, ShardReport};
@@ -44,7 +44,7 @@ impl Bench {
         let directory = Directory::new(&identity, 100, vec![], &mut random, now);
         Self {
             directory,
-            members: Members::of_founder(network),
+            members: fixture::founder(network),
             random,
             now,
         }
@@ -60,11 +60,9 @@ impl Bench {
             ipv4: format!("10.7.0.{seed}/24").parse().unwrap(),
             ..self.members.own().clone()
         };
-        let root = self.members.network.root.clone().unwrap();
+        let root = self.members.network().root.clone().unwrap();
         let chain = Chain::of_root(claims, identity.binding(&self.members.id()), &root);
-        self.members.decide_as_root(admission(&chain));
-        self.members.decide_as_root(grant(identity.node(), &chain));
-        self.members.note_chain(chain);
+        fixture::admit(&mut self.members, chain);
         let connection = Connection {
             is_connected: true,
             connect_state: ConnectState::Established,

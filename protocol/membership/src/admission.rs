@@ -73,10 +73,12 @@ impl Membership {
         )
     }
 
+    /// The settings of an open network.
     pub fn settings(&self) -> &Settings {
         &self.admissions.settings
     }
 
+    /// Applies the settings in a new version of the policy.
     pub fn handle_settings(&mut self, settings: Settings) {
         self.admissions.settings = settings;
     }
@@ -90,14 +92,16 @@ impl Membership {
             .filter(|_| self.is_admin())
     }
 
-    pub fn places_taken(&self) -> u32 {
+    pub(crate) fn places_taken(&self) -> u32 {
         self.admissions.places.taken()
     }
 
+    /// Takes over the places that this admin had handed out before its start.
     pub fn restore_places(&mut self, stored: Option<StoredPlaces>, cursor: u32) {
         self.admissions.places = stored.map_or_else(|| Places::new(cursor), Places::restore);
     }
 
+    /// Those places, for the state file.
     pub fn stored_places(&self) -> Option<StoredPlaces> {
         (self.members.is_open() && self.is_admin()).then(|| self.admissions.places.stored())
     }

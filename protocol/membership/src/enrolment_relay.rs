@@ -111,7 +111,7 @@ impl Membership {
     /// Members that relay enrolments for us: anchors first, then admins, then the nearest.
     /// Members behind NATs are chosen only if there are no others, because a joiner would
     /// probably not reach them.
-    pub(crate) fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
+    pub fn relaying_members(&self, context: &Context<'_>) -> Vec<NodeId> {
         let mut links = context.peers.links();
         links.retain(|(node, _)| self.members.claims_of(node).is_none_or(may_admit));
         links.retain(|(node, _)| !self.members.is_suspended(node) && !self.members.is_former(node));
@@ -214,8 +214,8 @@ impl Membership {
     }
 
     /// The numbers of the joiners that we relay for.
-    #[cfg(test)]
-    pub(crate) fn relayed_joiners(&self) -> Vec<u64> {
+    #[must_use]
+    pub fn relayed_joiners(&self) -> Vec<u64> {
         self.relay.joiners.iter().map(|it| it.number).collect()
     }
 }

@@ -326,11 +326,13 @@ impl Membership {
         self.offer_proofs(node);
     }
 
+    /// Ends the exchange of entries with a peer.
     pub fn handle_disconnected(&mut self, node: &NodeId) {
         self.entries.exchange.handle_disconnected(node);
         self.proofs.handle_disconnected(node);
     }
 
+    /// Handles a peer's message about entries.
     pub fn handle_ledger(&mut self, node: NodeId, message: LedgerMessage, context: &Context<'_>) {
         let ledger = &mut self.members.ledger;
         let before = ledger.len();
@@ -439,7 +441,7 @@ impl Membership {
 /// Effects.
 impl Membership {
     /// Reports what has changed since the last call. The router calls it after every input.
-    pub fn settle(&mut self, context: &Context<'_>) {
+    pub(crate) fn settle(&mut self, context: &Context<'_>) {
         self.assume_facts(context);
         self.review_doubt(context);
         self.members.review_provisional();

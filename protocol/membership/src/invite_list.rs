@@ -151,7 +151,7 @@ impl Membership {
 
     /// Whether the notes must be read again at this network time. There may be thousands for each
     /// admin.
-    pub(crate) fn may_have_obsolete_notes(&self, network_s: u64) -> bool {
+    pub fn may_have_obsolete_notes(&self, network_s: u64) -> bool {
         self.notes_reviewed_s.is_none_or(|reviewed_s| {
             let oldest = self.members.invites(reviewed_s).next();
             oldest.is_some_and(|invite| !is_remembered(invite, network_s))
@@ -162,7 +162,7 @@ impl Membership {
 /// Commands.
 impl Membership {
     /// The invites that are open or have recently expired, in the order of their expiry.
-    pub fn invite_views(&self, registry: &Registry, unix_s: u64) -> Vec<InviteView> {
+    pub(crate) fn invite_views(&self, registry: &Registry, unix_s: u64) -> Vec<InviteView> {
         let invites = self.members.invites(unix_s);
         let mut views: Vec<_> = invites
             .map(|it| self.view_of(it, registry, unix_s))
@@ -247,7 +247,7 @@ impl Membership {
     }
 
     /// The entry of the invite that a node has joined with.
-    pub fn joined_with(&self, node: &NodeId) -> Option<EntryId> {
+    pub(crate) fn joined_with(&self, node: &NodeId) -> Option<EntryId> {
         let admitted_with = self
             .members
             .ledger

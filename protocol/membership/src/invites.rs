@@ -190,7 +190,7 @@ impl Membership {
         )
     }
 
-    pub fn forget_invite(&mut self, id: &InviteId) {
+    pub(crate) fn forget_invite(&mut self, id: &InviteId) {
         self.invites.retain(|invite| invite.id != *id);
         self.loans.end_for(id);
     }
@@ -253,7 +253,7 @@ impl Membership {
         self.sign_claims(claims, keys.binding, context).map(drop)
     }
 
-    pub fn check_delegation(
+    pub(crate) fn check_delegation(
         &self,
         services: &[Name],
         naming: &dyn Names,
@@ -285,7 +285,7 @@ impl Membership {
         context.naming.must_be_free(name, &self.members)
     }
 
-    pub fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
+    pub(crate) fn requested_ipv4(&self, address: IpAddr) -> Result<Ipv4Addr, CommandError> {
         match address {
             IpAddr::V4(address) => Ok(address),
             IpAddr::V6(_) => Err(CommandError::Ipv6(address, self.members.range())),
@@ -294,7 +294,7 @@ impl Membership {
 
     /// A free address of the range: `requested` if given, else the lowest. `own` is the invite that
     /// may use the address it reserves.
-    pub fn free_address(
+    pub(crate) fn free_address(
         &self,
         requested: Option<Ipv4Addr>,
         own: Option<&InviteId>,

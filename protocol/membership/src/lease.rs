@@ -35,7 +35,7 @@ impl Membership {
         self.members.own().roles.is_public()
     }
 
-    pub fn is_renewing(&self) -> bool {
+    pub(crate) fn is_renewing(&self) -> bool {
         self.lease.attempt.is_some()
     }
 

@@ -51,7 +51,7 @@ impl ProofExchange {
 /// Facts.
 impl Membership {
     /// Replaces the legacy with one that has further proofs.
-    pub fn handle_legacy(&mut self, legacy: Legacy, context: &Context<'_>) {
+    pub(crate) fn handle_legacy(&mut self, legacy: Legacy, context: &Context<'_>) {
         self.members.replace_legacy(legacy);
         self.push(MembershipOutput::Write(StateFile::Legacy));
         self.review_legacy(context);
@@ -226,6 +226,7 @@ impl Membership {
         }
     }
 
+    /// Handles a peer's message about proofs from before the ledger.
     pub fn handle_legacy_message(&mut self, node: NodeId, message: LegacyMessage, now: Instant) {
         let answer = match message {
             LegacyMessage::Offer { digest } => self.answer_offer(node, digest, now),

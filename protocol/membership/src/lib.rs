@@ -22,11 +22,14 @@
 //! from them.
 
 mod admission;
+mod commands;
 mod doubt;
 mod duties;
 mod enrolment_relay;
 mod entries;
 mod epoch;
+#[doc(hidden)]
+pub mod fixture;
 mod invite_list;
 mod invites;
 mod issuer;
@@ -56,6 +59,12 @@ mod successor;
 mod view;
 mod waiting;
 
+pub use commands::AdmissionView;
+pub use commands::Dependants;
+pub use commands::MembershipCommands;
+pub use commands::MembershipQueries;
+pub use commands::RoleChange;
+pub use commands::Usage;
 pub use invite_list::InviteState;
 pub use invite_list::InviteView;
 pub use invites::is_promised;
@@ -76,13 +85,16 @@ pub use members::PROVISIONAL_OFF;
 pub use members::Property;
 pub use members::founding::found;
 pub use members::founding::found_open;
+pub use members::grant;
 pub use members::has_lease_ended;
-pub use members::may_admit;
+pub use members::scope_of;
 pub use members::seconds_left;
 pub use request::Dismissal;
 pub use request::InviteRequest;
-pub use view::{Connections, Names};
-pub use waiting::cause_of;
+pub use view::Connections;
+pub use view::Context;
+pub use view::Names;
+pub use view::View;
 
 use crate::limits::REVIEW_INTERVAL;
 use crate::state::{IssuedInvite, Network};
@@ -90,13 +102,12 @@ use component::state::StateFile;
 use component::{Event, WaitReason};
 use enrolment_relay::EnrolmentRelay;
 use epoch::Epochs;
-use fastpath::{DropReason, HandshakeLimiter};
+use fastpath::DropReason;
 use issuer::IssuerState;
-use keys::{Identity, Random};
+use keys::Random;
 use ledger::{Changes, Legacy, StoredLedger};
 use minicbor::bytes::ByteVec;
-use nat::{Remote, Topology};
-use registry::Registry;
+use nat::Remote;
 use renaming::WantedName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -106,26 +117,8 @@ use wire::login::LoginCall;
 use wire::record::{Content, Key};
 use wire::{Candidate, EntryId, InviteId, Name, NodeId, NoisePublicKey};
 
-/// The state of the other components, as far as membership reads it.
-pub struct Context<'a> {
-    pub identity: &'a Identity,
-    pub registry: &'a Registry,
-    pub naming: &'a dyn Names,
-    pub peers: &'a dyn Connections,
-    pub topology: &'a Topology,
-    /// Addresses that this node advertises.
-    pub candidates: &'a [Candidate],
-    /// Protects against floods of enrolments.
-    pub limiter: &'a HandshakeLimiter,
-    pub now: Instant,
-    /// The network time, in seconds since 1970. It never judges another node.
-    pub network_s: u64,
-    /// This machine's own clock, in seconds since 1970.
-    pub system_s: u64,
-    pub random: &'a mut Random,
-}
-
 /// One action. Actions must be carried out in order, before the next input.
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MembershipOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },
@@ -164,6 +157,8 @@ pub enum MembershipOutput {
     SecretsChanged,
     /// This node was revoked or reinstated.
     RevocationChanged,
+    /// This node has made a member an admin.
+    Promoted,
     /// The root key was copied, restored or erased.
     RootKeyChanged,
     /// The mesh addresses of this node have changed.
@@ -270,19 +265,17 @@ impl Membership {
         &self.members
     }
 
-    pub fn set_common_name(&mut self, name: Name) {
-        self.members.common_name = name;
-    }
-
+    /// Whether this node was revoked.
     pub fn is_revoked(&self) -> bool {
         self.is_revoked
     }
 
-    pub fn invites(&self) -> &[IssuedInvite] {
+    /// The invites that this node has issued, with their secrets.
+    pub fn issued_invites(&self) -> &[IssuedInvite] {
         &self.invites
     }
 
-    pub fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
+    pub(crate) fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
         self.invites.iter().find(|issued| issued.id == *id)
     }
 

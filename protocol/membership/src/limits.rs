@@ -1,6 +1,6 @@
 //! The limits and durations of this crate, each with its reason.
 
-mod invites;
+pub(crate) mod invites;
 mod open;
 
 pub use invites::*;
@@ -116,9 +116,14 @@ pub const STREAM_DIALS_MAX: usize = 6;
 /// hold the soft state of all members. Up to here, that state is smaller than 100 kB.
 pub const LARGE_NETWORK_MEMBERS: usize = 64;
 
-/// If the latest address record of a node is dated further in the future than this, in seconds, it
-/// does not block older ones: the node's clock was wrong.
-pub const CLOCK_SKEW_S: u64 = 3600;
+/// Lifetime of an intermediate in days. One that must end sooner begins in the past.
+pub const INTERMEDIATE_LIFE_DAYS: u32 = 730;
+/// For how many days an admin can certify names without the root key, unless the network chooses
+/// otherwise. A former admin keeps that power for as long.
+pub const ADMIN_DAYS_DEFAULT: u16 = 30;
+/// The most that it can choose, and the choice of version 0.2.
+pub const ADMIN_DAYS_MAX: u16 = INTERMEDIATE_LIFE_DAYS as u16;
+
 /// A joiner starts to use the DHT after this long without a reply, which is longer than most round
 /// trips.
 pub const JOINER_DHT_AFTER: Duration = Duration::from_millis(400);

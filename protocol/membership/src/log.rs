@@ -65,7 +65,7 @@ pub enum Asker {
 }
 
 impl Log {
-    pub fn of(members: &Members) -> Self {
+    pub(crate) fn of(members: &Members) -> Self {
         let history = members.ledger.history();
         let versions = History::new(members.ledger.verdict().versions.clone());
         let mut reader = Reader::new(members, &versions);

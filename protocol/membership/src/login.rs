@@ -31,8 +31,11 @@ const ITSELF: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALH
 pub struct LoginApplicant {
     requester: Requester,
     request: Request,
+    /// Its public keys.
     pub keys: Keys,
+    /// Where its call has come from.
     pub origin: Origin,
+    /// Whether it is a member already.
     pub is_renewal: bool,
 }
 
@@ -141,6 +144,7 @@ impl Membership {
         Some(())
     }
 
+    /// Answers a step of a login.
     pub fn reply_to_login(
         &mut self,
         applicant: &LoginApplicant,
@@ -345,12 +349,14 @@ impl Membership {
         self.own_login.as_ref().map(|login| &login.state)
     }
 
+    /// Continues our own login with the code that the browser has returned.
     pub fn handle_own_grant(&mut self, code: String, now: Instant) {
         if let Some(login) = &mut self.own_login {
             login.joiner.handle_grant(code, now);
         }
     }
 
+    /// Stops our own login, or forgets its result.
     pub fn forget_own_login(&mut self) {
         self.own_login = None;
         self.push(MembershipOutput::InvitesChanged);

@@ -17,10 +17,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use ledger::{Changes, Item, Ledger, Legacy, Machine, MachineState, Standing, StoredLedger};
+use ledger::{
+    AuthorityTerms, Changes, Item, Ledger, Legacy, Machine, MachineState, Standing, StoredLedger,
+};
 use wire::{Admission, Chain, Claims, Name, NetworkId, NodeId, Roles};
 
-pub(crate) use self::founding::{grant, scope_of, serial};
+pub use self::founding::grant;
+pub use self::founding::scope_of;
+pub(crate) use self::founding::serial;
 use self::index::Index;
 pub use self::index::Property;
 pub(crate) use self::invites::is_remembered;
@@ -30,7 +34,9 @@ use self::legacy::HeldLegacy;
 pub use self::open::has_lease_ended;
 pub use self::provisional::Objection;
 pub use self::provisional::PROVISIONAL_OFF;
-use crate::limits::{FULL_MESH_MAX, LARGE_NETWORK_MEMBERS, NEVER_S};
+use crate::limits::{
+    ADMIN_DAYS_DEFAULT, ADMIN_DAYS_MAX, FULL_MESH_MAX, LARGE_NETWORK_MEMBERS, NEVER_S,
+};
 use crate::state::Network;
 
 /// Whether we accept a node as a member.
@@ -59,11 +65,11 @@ struct Known {
 
 /// All present and former members, including this node.
 pub struct Members {
-    pub network: Network,
+    pub(crate) network: Network,
     /// The network's name on the other members. This machine may use another one.
     pub(crate) common_name: Name,
     /// Call [`Members::refresh`] after a change of it.
-    pub ledger: Ledger,
+    pub(crate) ledger: Ledger,
     legacy: HeldLegacy,
     /// The credential that each node has shown.
     chains: BTreeMap<NodeId, Chain>,
@@ -82,9 +88,44 @@ pub struct Members {
     /// Whether something has changed that may affect provisional members.
     pub(crate) needs_review: bool,
     /// Node names in the rules of the access policy.
-    pub policy_names: BTreeSet<Name>,
+    pub(crate) policy_names: BTreeSet<Name>,
     /// Whether the access policy allows provisional members; `None` while we lack it.
     pub(crate) allows_provisional: Option<bool>,
+}
+
+impl Members {
+    /// This node's entries, and their verdict.
+    #[must_use]
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// This node's credential, and the network's name and secrets.
+    #[must_use]
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// Whether a rule of the access policy names a node with this name.
+    #[must_use]
+    pub fn is_in_policy(&self, name: &Name) -> bool {
+        self.policy_names.contains(name)
+    }
+
+    /// The generation of the CA, and how long admins may certify.
+    #[must_use]
+    pub fn authority_terms(&self) -> AuthorityTerms {
+        let ledger = &self.ledger;
+        let admin_days = if ledger.has_inheritance() {
+            ADMIN_DAYS_MAX
+        } else {
+            ADMIN_DAYS_DEFAULT
+        };
+        ledger.verdict().authority.unwrap_or(AuthorityTerms {
+            generation: 0,
+            admin_days,
+        })
+    }
 }
 
 /// Changes.
@@ -358,6 +399,7 @@ impl Members {
         &self.network.chain
     }
 
+    /// The id of this node.
     pub fn own_id(&self) -> NodeId {
         self.credential().claims().node
     }
@@ -395,10 +437,12 @@ impl Members {
         }
     }
 
+    /// The id of the network.
     pub fn id(&self) -> NetworkId {
         self.network.id()
     }
 
+    /// The network's IPv4 range.
     pub fn range(&self) -> Ipv4Net {
         self.ledger.scope().range
     }
@@ -469,7 +513,7 @@ impl Members {
     }
 
     /// The credential with which an admin signs those of others.
-    pub(crate) fn admin_credential(&self, admin: NodeId) -> Option<Chain> {
+    pub fn admin_credential(&self, admin: NodeId) -> Option<Chain> {
         let shown = self.chain(&admin).filter(|chain| chain.is_of_root());
         shown
             .cloned()

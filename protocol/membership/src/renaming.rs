@@ -23,7 +23,7 @@ pub(super) struct WantedName {
 }
 
 impl Membership {
-    pub fn rename(
+    pub(crate) fn rename(
         &mut self,
         selector: Option<&str>,
         name: Name,
@@ -87,6 +87,7 @@ impl Membership {
         causes.filter(|it| *it == Cause::Request(node)).count() < REQUESTED_ENTRIES_MAX
     }
 
+    /// Whether this machine is waiting for a new name.
     pub fn wants_name(&self) -> bool {
         self.wanted_name.is_some()
     }

@@ -95,7 +95,7 @@ impl Membership {
         self.outsiders(selector, |node| self.is_gone_for_good(node))
     }
 
-    pub fn is_gone_for_good(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_gone_for_good(&self, node: &NodeId) -> bool {
         self.members.is_removed(node) && !self.needs_end(node)
     }
 
@@ -105,6 +105,7 @@ impl Membership {
         office.is_some_and(|office| *office != Office::Ended)
     }
 
+    /// Writes the entries that remove a node.
     pub fn revoke(&mut self, node: NodeId, context: &Context<'_>) -> Result<(), CommandError> {
         if self.needs_end(&node) {
             let mut decisions = self.end_of(node);
@@ -128,7 +129,7 @@ impl Membership {
         self.decide(revocation, self.command(), context).map(drop)
     }
 
-    pub fn leave(&mut self, force: bool, context: &Context<'_>) -> Result<(), CommandError> {
+    pub(crate) fn leave(&mut self, force: bool, context: &Context<'_>) -> Result<(), CommandError> {
         let has_others = self.members.iter().nth(1).is_some();
         if self.members.network.root.is_some() && has_others && !force {
             return Err(CommandError::LastRoot);

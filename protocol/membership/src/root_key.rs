@@ -57,7 +57,7 @@ pub(super) enum RootKeyChange {
 
 impl Membership {
     /// The root key, if this machine is a member and holds or has borrowed it.
-    pub fn root_key(&self) -> Result<&SigningKey, CommandError> {
+    pub(crate) fn root_key(&self) -> Result<&SigningKey, CommandError> {
         if self.is_revoked {
             return Err(CommandError::Revoked);
         }
@@ -77,6 +77,7 @@ impl Membership {
         self.root_key().ok().or(kept.map(|(key, _)| &**key))
     }
 
+    /// Keeps the root key from these copies in memory until [`Self::return_root_key`].
     pub fn lend_root_key(&mut self, keys: &[RecoveryKey]) -> Result<(), CommandError> {
         let key = RecoveryKey::recover(keys, &self.members.id())?;
         self.loans.for_command = Some(Box::new(key));
@@ -92,6 +93,7 @@ impl Membership {
         true
     }
 
+    /// Forgets the lent root key, except for the invites that wait for it.
     pub fn return_root_key(&mut self) {
         self.loans.for_command = None;
     }
@@ -118,7 +120,7 @@ impl Membership {
     }
 
     /// Whether a node is known to hold the root key.
-    pub fn holds_root_key(&self, node: NodeId, registry: &Registry) -> bool {
+    pub(crate) fn holds_root_key(&self, node: NodeId, registry: &Registry) -> bool {
         if node == self.members.own_id() {
             return self.members.network.root.is_some();
         }
@@ -134,7 +136,7 @@ impl Membership {
         )
     }
 
-    pub fn recovery_keys(
+    pub(crate) fn recovery_keys(
         &mut self,
         holders: Option<[Name; SHARES]>,
         context: &mut Context<'_>,
@@ -153,7 +155,7 @@ impl Membership {
         Ok(keys)
     }
 
-    pub fn recover(
+    pub(crate) fn recover(
         &mut self,
         keys: &[RecoveryKey],
         context: &mut Context<'_>,

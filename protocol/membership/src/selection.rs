@@ -75,7 +75,7 @@ impl Membership {
     }
 
     /// The claims of the selected member.
-    pub fn select_claims(
+    pub(crate) fn select_claims(
         &self,
         selector: &str,
         naming: &dyn Names,
@@ -87,7 +87,7 @@ impl Membership {
     }
 
     /// Like [`Membership::select_claims`], but also finds a machine that is suspended.
-    pub fn select_even_suspended(
+    pub(crate) fn select_even_suspended(
         &self,
         selector: &str,
         naming: &dyn Names,

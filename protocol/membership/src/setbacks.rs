@@ -213,6 +213,7 @@ impl Membership {
         })
     }
 
+    /// Records that these setbacks need no more attention.
     pub fn write_dismissals(
         &mut self,
         setbacks: &[Setback],

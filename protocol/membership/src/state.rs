@@ -10,9 +10,8 @@ use ledger::{Entry, Ledger};
 use minicbor::bytes::{ByteArray, ByteVec};
 use minicbor::{Decode, Encode};
 use std::net::Ipv4Addr;
-use wire::cbor;
 use wire::invite::InviteRole;
-use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId};
+use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, cbor};
 use zeroize::Zeroizing;
 
 /// The size of [`StateFile::Ledger`] for a full ledger, in bytes: its entries, a third more for

@@ -16,10 +16,12 @@ use component::state::StateFile;
 use fastpath::DropReason;
 
 impl Membership {
+    /// Whether this node may decide about others.
     pub fn is_admin(&self) -> bool {
         self.members.is_admin(&self.members.own_id())
     }
 
+    /// Fails with the reason unless [`Self::is_admin`].
     pub fn must_be_admin(&self) -> Result<(), CommandError> {
         if self.is_admin() {
             Ok(())
@@ -120,7 +122,7 @@ impl Membership {
 
     /// Adopts a new credential for this node. The range and the kind of membership are what the
     /// owner has agreed to, so a credential that changes them is dropped.
-    pub(crate) fn adopt(&mut self, chain: Chain, context: &Context<'_>) {
+    pub fn adopt(&mut self, chain: Chain, context: &Context<'_>) {
         let terms = |chain: &Chain| {
             let Claims { ipv4, roles, .. } = chain.claims();
             (ipv4.trunc(), roles.is_public(), roles.is_ephemeral)

@@ -2,13 +2,73 @@
 //! implement its traits.
 
 use crate::members::Members;
-use component::CommandError;
+use component::{Clock, CommandError};
+use fastpath::HandshakeLimiter;
+use keys::{Identity, Random};
 use nat::{Remote, Topology};
-use registry::Ownership;
-use registry::{Zone, ZoneGuest};
+use registry::{Ownership, Registry, Zone, ZoneGuest};
 use std::net::SocketAddr;
+use std::time::Instant;
 use wire::enrolment::Contact;
-use wire::{Claims, Name, NodeId};
+use wire::{Candidate, Claims, Name, NodeId};
+
+/// The state of the other components, as far as membership reads it.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    /// The keys of this node.
+    pub identity: &'a Identity,
+    /// Its records.
+    pub registry: &'a Registry,
+    /// The names that are in use.
+    pub names: &'a dyn Names,
+    /// Its peers.
+    pub peers: &'a dyn Connections,
+    /// The links of other members.
+    pub topology: &'a Topology,
+    /// Addresses that this node advertises.
+    pub candidates: &'a [Candidate],
+    /// Protects against floods of enrolments.
+    pub limiter: &'a HandshakeLimiter,
+    /// The wall clock.
+    pub clock: Clock,
+}
+
+/// The [`View`] at the time of one input.
+pub struct Context<'a> {
+    pub(crate) identity: &'a Identity,
+    pub(crate) registry: &'a Registry,
+    pub(crate) naming: &'a dyn Names,
+    pub(crate) peers: &'a dyn Connections,
+    pub(crate) topology: &'a Topology,
+    /// Addresses that this node advertises.
+    pub(crate) candidates: &'a [Candidate],
+    /// Protects against floods of enrolments.
+    pub(crate) limiter: &'a HandshakeLimiter,
+    pub(crate) now: Instant,
+    /// The network time, in seconds since 1970. It never judges another node.
+    pub(crate) network_s: u64,
+    /// This machine's own clock, in seconds since 1970.
+    pub(crate) system_s: u64,
+    pub(crate) random: &'a mut Random,
+}
+
+impl<'a> Context<'a> {
+    pub(crate) fn new(view: View<'a>, random: &'a mut Random, now: Instant) -> Self {
+        Self {
+            identity: view.identity,
+            registry: view.registry,
+            naming: view.names,
+            peers: view.peers,
+            topology: view.topology,
+            candidates: view.candidates,
+            limiter: view.limiter,
+            now,
+            network_s: view.clock.network_s(now),
+            system_s: view.clock.system_s(now),
+            random,
+        }
+    }
+}
 
 /// The peers of this node.
 pub trait Connections {

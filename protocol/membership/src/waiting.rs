@@ -34,7 +34,7 @@ impl RefusedCredentials {
 
 impl Membership {
     /// The waiting machines, by their keys.
-    pub fn waiting(&self) -> BTreeMap<NodeId, Waiting> {
+    pub(crate) fn waiting(&self) -> BTreeMap<NodeId, Waiting> {
         let refused = self.refused.0.iter().map(|(chain, _)| chain);
         let unadmitted = refused.filter(|chain| self.lacks_admission(chain));
         let unadmitted = unadmitted.map(|chain| Waiting {
@@ -97,7 +97,7 @@ impl Membership {
 }
 
 /// `None` if the decision is not void.
-pub fn cause_of(reason: Reason) -> Option<VoidCause> {
+pub(crate) fn cause_of(reason: Reason) -> Option<VoidCause> {
     match reason {
         Reason::SignerNotAdmin => Some(VoidCause::SignerNotAdmin),
         Reason::MachineIsAdmin => Some(VoidCause::MachineIsAdmin),

@@ -153,6 +153,7 @@ impl Naming {
         Ok(())
     }
 
+    /// Removes a guest of this node.
     pub fn remove_guest(&mut self, name: &Name, context: Context<'_>) -> Result<(), CommandError> {
         let guest = self
             .hosting
@@ -178,7 +179,7 @@ impl Naming {
     /// program closes it.
     pub fn drop_removed_guests(&mut self, context: Context<'_>) {
         // An unsaved removal may still be taken back.
-        if self.removed_guests.is_empty() || context.members.ledger.has_unsaved() {
+        if self.removed_guests.is_empty() || context.members.ledger().has_unsaved() {
             return;
         }
         let own = context.own().ipv6();
@@ -195,6 +196,7 @@ impl Naming {
         }
     }
 
+    /// The guests of this node, by their positions.
     pub fn hosted_guests(&self, context: Context<'_>) -> HostedGuests {
         if context.is_revoked {
             return HostedGuests::new();
@@ -231,6 +233,7 @@ impl Naming {
             .any(|guest| policy::is_private_replica(&guest.name))
     }
 
+    /// The guests of all members, ordered by name.
     pub fn guests(&self, members: &Members) -> Vec<ZoneGuest> {
         self.guests
             .by_name(|node| members.credentials(node))
@@ -240,7 +243,7 @@ impl Naming {
     }
 
     /// The guests of a host, also of one that is suspended.
-    pub fn guests_of(&self, host: &Claims) -> Vec<ZoneGuest> {
+    pub(crate) fn guests_of(&self, host: &Claims) -> Vec<ZoneGuest> {
         let guests = self.guests.of_host(&host.node);
         Vec::from_iter(guests.map(|(name, guest)| guest.with_addresses(name, host)))
     }

@@ -27,6 +27,7 @@ mod guests;
 pub mod limits;
 mod names;
 mod publishing;
+mod queries;
 mod removed_guests;
 mod reservations;
 mod routes;
@@ -34,6 +35,7 @@ mod service;
 mod services;
 mod steps;
 mod view;
+mod whois;
 mod zone;
 
 pub use exit_budgets::ExitParams;
@@ -42,26 +44,34 @@ pub use guest::GuestRequest;
 pub use guest::HostedGuest;
 pub use guest::HostedGuests;
 pub use guest::tags_or_owner;
-pub use reservations::Inputs;
+pub use queries::NamingQueries;
 pub use reservations::NameReservation;
-pub use reservations::name_of_record;
-pub use reservations::reserved_names;
+pub use routes::Consent;
+pub use routes::ExitChoice;
+pub use routes::ExitState;
+pub use routes::ExitView;
+pub use routes::Fenced;
+pub use routes::HostAddresses;
+pub use routes::HostNetworks;
+pub use routes::HostRoutes;
 pub use routes::RouteChanges;
-pub use routes::{
-    Consent, ExitChoice, ExitState, ExitView, Fenced, HostAddresses, HostNetworks, HostRoutes,
-    RouteRefusal, RouteState, RouteView, RouterView,
-};
+pub use routes::RouteRefusal;
+pub use routes::RouteState;
+pub use routes::RouteView;
+pub use routes::RouterView;
 pub use service::PublishedService;
-pub use services::{NameStatus, PublishError};
+pub use services::NameStatus;
+pub use services::PublishError;
+pub use whois::WhoIs;
 
 use attesting::Attestations;
 use component::Event;
 use component::state::StateFile;
 use exit_budgets::ExitBudgets;
 use guests::Hosting;
-use membership::Members;
+use membership::{Members, Membership};
 use nat::Topology;
-use overlay::Peers;
+use overlay::{Peering, Peers};
 use publishing::PublishedServices;
 use registry::{Guests, Registry, Services, Zone};
 use routes::Subnets;
@@ -77,16 +87,29 @@ use zone::ZoneState;
 /// The state of the other components, as far as naming reads it.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
-    pub members: &'a Members,
-    pub is_revoked: bool,
-    pub registry: &'a Registry,
-    pub peers: &'a Peers,
+    members: &'a Members,
+    is_revoked: bool,
+    registry: &'a Registry,
+    peers: &'a Peers,
     /// The link states of other members, which tell whether they have IPv6.
-    pub topology: &'a Topology,
-    pub is_ipv4_only: bool,
+    topology: &'a Topology,
+    is_ipv4_only: bool,
 }
 
 impl<'a> Context<'a> {
+    /// The present state.
+    #[must_use]
+    pub fn new(membership: &'a Membership, registry: &'a Registry, peering: &'a Peering) -> Self {
+        Self {
+            members: membership.members(),
+            is_revoked: membership.is_revoked(),
+            registry,
+            peers: peering.peers(),
+            topology: peering.topology(),
+            is_ipv4_only: peering.is_ipv4_only(),
+        }
+    }
+
     fn own(&self) -> &'a Claims {
         self.members.own()
     }
@@ -138,6 +161,7 @@ impl NamingInputs<'_> {
 
 /// One effect. Effects must be carried out in order.
 #[derive(Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum NamingOutput {
     /// Sign a record of this node and publish it. `ttl_s` is 0 unless it is a lease that expires.
     Publish {
@@ -184,7 +208,7 @@ pub struct Naming {
     /// The suspended guests whose records have been reported since the users last changed.
     reported_guests: BTreeSet<(NodeId, GuestKey)>,
     zone: ZoneState,
-    pub reserved: reservations::Inputs,
+    reserved: reservations::Inputs,
     subnets: Subnets,
     exit_budgets: ExitBudgets,
     /// Whether the workers need new routes.
@@ -197,6 +221,7 @@ pub struct Naming {
 }
 
 impl Naming {
+    /// Naming with the services and guests of this node, and no records yet.
     pub fn new(
         zone: Zone,
         published_services: Vec<PublishedService>,
@@ -228,6 +253,13 @@ impl Naming {
         self.outputs.pop_front()
     }
 
+    /// Claims, instances and attestations of all nodes.
+    #[must_use]
+    pub fn services(&self) -> &Services {
+        &self.services
+    }
+
+    /// The latest zone.
     pub fn zone(&self) -> &Arc<Zone> {
         &self.zone.current
     }
@@ -237,10 +269,12 @@ impl Naming {
         self.attestations.has_met && !self.zone.is_old
     }
 
+    /// Schedules a new zone.
     pub fn outdate_zone(&mut self) {
         self.zone.is_old = true;
     }
 
+    /// Replaces the nodes that no longer renew the lease of their guests.
     pub fn handle_silent_hosts(&mut self, hosts: BTreeSet<NodeId>) {
         self.zone.is_old |= self.services.handle_silent_hosts(hosts);
     }

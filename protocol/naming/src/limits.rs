@@ -36,10 +36,10 @@ pub const ZONE_PAUSE_PER_NAME: Duration = Duration::from_micros(30);
 pub const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(5);
 /// A router that has had no session counts as silent after this many unanswered initiations. The
 /// first ones may wait for a circuit.
-pub(crate) const ROUTER_TRIES: u32 = 3;
+pub const ROUTER_TRIES: u32 = 3;
 /// A preferred router or exit that was silent takes over again after it has answered for this many
 /// times [`ROUND_TRIP_INTERVAL`].
-pub(crate) const ROUTER_RECOVERY_REVIEWS: u8 = 6;
+pub const ROUTER_RECOVERY_REVIEWS: u8 = 6;
 /// Maximum number of exits among which a machine chooses. It keeps a session with each.
 pub const EXITS_MAX: usize = 16;
 /// An exit counts as in use for this long after a packet from the internet. Even an idle computer

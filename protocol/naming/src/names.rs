@@ -40,7 +40,7 @@ impl Naming {
     }
 
     /// Replaces the reserved names. After a change, the reviews of names are due at once.
-    pub fn handle_reservations(&mut self, reservations: Reservations, context: Context<'_>) {
+    pub(crate) fn handle_reservations(&mut self, reservations: Reservations, context: Context<'_>) {
         if self.services.handle_reservations(reservations) {
             self.services_changed(context, self.started);
         }

@@ -100,7 +100,7 @@ impl PublishedServices {
 }
 
 impl Naming {
-    pub fn name_status(&self, name: &Name) -> NameStatus {
+    pub(crate) fn name_status(&self, name: &Name) -> NameStatus {
         self.publishing
             .name_statuses
             .get(name)
@@ -109,7 +109,7 @@ impl Naming {
     }
 
     /// Status of all service names that we publish under.
-    pub fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
+    pub(crate) fn name_statuses(&self) -> impl Iterator<Item = (&Name, NameStatus)> {
         self.publishing
             .name_statuses
             .iter()

@@ -19,7 +19,7 @@ use wire::{Claims, GuestKey, Kind};
 impl Naming {
     /// Applies the removals in the ledger, after they have changed.
     pub fn handle_guest_removals(&mut self, context: Context<'_>, now: Instant) {
-        let removed = context.members.ledger.removed_guests();
+        let removed = context.members.ledger().removed_guests();
         self.removed_guests = removed
             .map(|guest| ((guest.host, guest.key), guest.ipv4))
             .collect();
@@ -99,8 +99,8 @@ impl Naming {
 
     /// The addresses of all removed and suspended guests.
     pub fn blocked_addresses(&self, members: &Members) -> Vec<IpAddr> {
-        let owned = members.ledger.verdict().owners.keys();
-        let inactive = owned.filter(|it| members.ledger.has_inactive_owner(it));
+        let owned = members.ledger().verdict().owners.keys();
+        let inactive = owned.filter(|it| members.ledger().has_inactive_owner(it));
         let suspended = inactive.filter_map(|device| match device {
             Device::Guest(host, key) => Some((*host, *key)),
             Device::Machine(_) => None,

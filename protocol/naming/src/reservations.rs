@@ -1,8 +1,9 @@
 //! Derives the reserved names from the access policy and the requests of programs.
 
+use crate::{Context, Naming};
 use policy::dns::Entries;
-use policy::{Grant, Table};
-use registry::ReservedName;
+use policy::{Document, Grant, Table};
+use registry::{Reservations, ReservedName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::{Name, NodeId};
@@ -30,14 +31,68 @@ pub struct NameReservation {
 /// The inputs of the current reservations.
 #[derive(Default)]
 pub struct Inputs {
-    pub requests: Vec<NameReservation>,
+    requests: Vec<NameReservation>,
     /// `None` after a change of the requests.
-    pub table: Option<Arc<Table>>,
-    pub dns: Arc<Entries>,
+    table: Option<Arc<Table>>,
+    dns: Arc<Entries>,
+}
+
+impl Naming {
+    /// Replaces the requests of all nodes for reserved names. Returns whether they have changed.
+    pub fn handle_requests(&mut self, requests: Vec<NameReservation>) -> bool {
+        let has_changed = requests != self.reserved.requests;
+        if has_changed {
+            self.reserved = Inputs {
+                requests,
+                ..Inputs::default()
+            };
+        }
+        has_changed
+    }
+
+    /// Updates the reservations if grants, requests or DNS entries have changed.
+    pub fn reserve_names(
+        &mut self,
+        table: &Arc<Table>,
+        document: &Document,
+        dns: &Arc<Entries>,
+        context: Context<'_>,
+    ) {
+        let reserved = &mut self.reserved;
+        let old_dns = std::mem::replace(&mut reserved.dns, dns.clone());
+        let old_table = reserved.table.replace(table.clone());
+        let has_same_dns = Arc::ptr_eq(&old_dns, dns);
+        let has_same_grants = old_table.is_some_and(|old| old.has_same_grants(table));
+        if has_same_dns && has_same_grants {
+            return;
+        }
+
+        // The target of an alias must keep its owner, like a service name in a rule.
+        let in_rules = document
+            .services()
+            .cloned()
+            .chain(dns.alias_targets())
+            .collect();
+        let mut for_hosts = reserved_names(&self.reserved.requests, table, &in_rules);
+        for name in dns.reserved_names() {
+            for_hosts.entry(name).or_insert_with(name_of_record);
+        }
+
+        // The default document stands in for a policy that is missing or unreadable.
+        let lacks_policy = *document == Document::default();
+        self.handle_reservations(
+            Reservations {
+                in_rules,
+                lacks_policy,
+                for_hosts,
+            },
+            context,
+        );
+    }
 }
 
 /// The name of a DNS record is reserved for no host at all. An attested owner keeps its name.
-pub fn name_of_record() -> ReservedName {
+pub(crate) fn name_of_record() -> ReservedName {
     ReservedName {
         publisher: NodeId([0; 32]),
         is_deployed: false,
@@ -97,7 +152,7 @@ impl Grants {
 }
 
 /// A name in the rules stays reserved after the end of its reservation.
-pub fn reserved_names(
+pub(crate) fn reserved_names(
     requests: &[NameReservation],
     table: &Table,
     in_rules: &BTreeSet<Name>,

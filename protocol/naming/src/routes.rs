@@ -229,6 +229,7 @@ impl Naming {
         self.routes_are_old = true;
     }
 
+    /// Sets the routes that this machine advertises.
     pub fn handle_offers(&mut self, mut offers: Vec<AdvertisedRoute>, context: Context<'_>) {
         offers.sort_unstable();
         self.subnets.own = offers;
@@ -242,6 +243,7 @@ impl Naming {
         &self.subnets.consent
     }
 
+    /// Sets the prefixes that this machine accepts by default, and returns them.
     pub fn inherit_subnets(&mut self, saved: Option<Vec<IpNet>>, members: &Members) -> Vec<IpNet> {
         let approved = members
             .routers()
@@ -255,6 +257,7 @@ impl Naming {
         self.subnets.consent.inherited.clone()
     }
 
+    /// Sets which prefixes this machine's owner lets the network use.
     pub fn handle_consent(&mut self, mut consent: Consent) {
         consent.inherit(self.subnets.consent.inherited.clone());
         if consent != self.subnets.consent {
@@ -317,6 +320,7 @@ impl Naming {
         self.subnets.recovering.remove(node);
     }
 
+    /// Applies the admins' rules for routers and exits.
     pub fn handle_route_rules(&mut self, rules: Rules) {
         self.routes_are_old |= rules != self.subnets.rules;
         self.subnets.rules = rules;
@@ -327,6 +331,7 @@ impl Naming {
         self.subnets.offer(node, prefix).is_some()
     }
 
+    /// Those rules.
     pub fn route_rules(&self) -> &Rules {
         &self.subnets.rules
     }
@@ -415,7 +420,7 @@ impl Naming {
     }
 
     fn add_subnets(&self, routes: &mut Routes, context: Context<'_>) {
-        let position = |node: &NodeId| context.peers.get(node).map(|peer| peer.position);
+        let position = |node: &NodeId| context.peers.get(node).map(|peer| peer.position());
         let routers = context.members.routers();
         let served = self.subnets.emitted.served.iter();
         routes.served = served

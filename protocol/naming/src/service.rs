@@ -134,7 +134,7 @@ impl PublishedService {
 mod tests {
     use super::*;
     use component::state::{StateError, decode, encode};
-    use wire::cbor;
+    use wire::{NodeId, cbor};
 
     #[test]
     fn published_services_round_trip() {

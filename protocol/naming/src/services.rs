@@ -95,6 +95,7 @@ pub enum NameStatus {
 }
 
 impl Naming {
+    /// Publishes an instance of a service, and stores it.
     pub fn publish(
         &mut self,
         published: PublishedService,
@@ -113,6 +114,7 @@ impl Naming {
         Ok(())
     }
 
+    /// Publishes an instance from the configuration, which is not stored.
     pub fn publish_configured(
         &mut self,
         published: PublishedService,
@@ -134,6 +136,7 @@ impl Naming {
         Ok(())
     }
 
+    /// Withdraws an instance.
     pub fn unpublish(
         &mut self,
         name: &Name,
@@ -157,6 +160,7 @@ impl Naming {
         Ok(())
     }
 
+    /// Sets whether an instance is healthy.
     pub fn handle_health(
         &mut self,
         name: &Name,
@@ -175,6 +179,7 @@ impl Naming {
         }
     }
 
+    /// Sets whether the server of an instance listens only on IPv4.
     pub fn handle_ipv4_only_server(
         &mut self,
         name: &Name,
@@ -194,6 +199,7 @@ impl Naming {
         }
     }
 
+    /// The services that this node publishes.
     pub fn published_services(&self) -> impl Iterator<Item = &PublishedService> {
         self.publishing
             .offered

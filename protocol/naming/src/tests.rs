@@ -7,9 +7,9 @@ use component::{CommandError, Event};
 use fastpath::Routes;
 use ipnet::IpNet;
 use keys::{Identity, Random};
+use membership::fixture;
 use membership::{Members, found};
 use nat::Topology;
-use node::admission;
 use overlay::{Peer, Peers};
 use registry::Registry;
 use std::time::Duration;
@@ -53,13 +53,6 @@ fn phone() -> GuestRequest {
         name: name("phone"),
         key: GuestKey([5; 32]),
         address: None,
-    }
-}
-
-impl Naming {
-    /// Claims, instances and attestations of all nodes.
-    pub(crate) fn services(&self) -> &Services {
-        &self.services
     }
 }
 
@@ -119,7 +112,7 @@ impl Bench {
         let network = found(name("home"), name("a"), range, &own, UNIX_S, [2; 32]);
         let zone = Zone::empty(network.name.clone(), own.node());
         let others = Others {
-            members: Members::of_founder(network),
+            members: fixture::founder(network),
             is_revoked: false,
             registry: Registry::of_node(own.node(), registry::limits::FULL_REPLICATION_MAX),
             peers: Peers::default(),
@@ -153,8 +146,7 @@ impl Bench {
         change(&mut claims);
         let binding = identity.binding(&own.claims().network);
         let chain = own.extend(claims, binding, &self.own.signing).unwrap();
-        self.others.members.decide_as_root(admission(&chain));
-        self.others.members.note_chain(chain);
+        fixture::admit(&mut self.others.members, chain);
         let position = self.others.peers.free_position();
         let peer = Peer::new(
             identity.node(),
@@ -494,13 +486,13 @@ fn the_chosen_exit_stays_chosen_whatever_its_state() {
         .handle_advertised_routes(b.node(), vec![offer], &bench.others.members);
     assert_eq!(state(&bench), Some(ExitState::Silent));
     assert_eq!(bench.refresh_routes().0.exit.v4, Some(0));
-    bench
-        .others
-        .members
-        .decide_as_root(ledger::Decision::Revoke {
+    fixture::decide(
+        &mut bench.others.members,
+        ledger::Decision::Revoke {
             machine: b.node(),
             node: b.node(),
-        });
+        },
+    );
     bench.enter(|naming, context, now| naming.handle_removal(b.node(), context, now));
     assert_eq!(state(&bench), Some(ExitState::Gone));
 }

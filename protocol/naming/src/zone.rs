@@ -76,15 +76,15 @@ impl ZoneState {
         };
         self.round_trips.retain(|node, _| answers(node));
         for peer in peers.connected() {
-            let Some(measured) = peer.paths.round_trip() else {
+            let Some(measured) = peer.round_trip() else {
                 continue;
             };
             if self
                 .round_trips
-                .get(&peer.node)
+                .get(&peer.node())
                 .is_none_or(|shown| differs(*shown, measured))
             {
-                self.round_trips.insert(peer.node, measured);
+                self.round_trips.insert(peer.node(), measured);
             }
         }
 
@@ -144,7 +144,7 @@ impl Naming {
         self.zone.refresh_names(context);
 
         let mut zone = self.services.zone(ZoneInputs {
-            network: &context.members.network.name,
+            network: &context.members.network().name,
             own: context.own().node,
             names: &self.zone.names,
             credentials: &|node| context.credentials(node).filter(|_| !context.is_revoked),
@@ -177,7 +177,7 @@ impl Naming {
         let names = MemberNames::new(nodes.filter_map(|node| context.credentials(&node)));
         let is_of_node = self.named_node(name, context.members).is_some();
         let inputs = ZoneInputs {
-            network: &context.members.network.name,
+            network: &context.members.network().name,
             own,
             names: &names,
             credentials: &|node| context.credentials(node),

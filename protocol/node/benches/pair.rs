@@ -138,8 +138,7 @@ impl Pair {
         pair.connect();
         assert!((0..2).all(|at| {
             pair.nodes[at]
-                .status()
-                .view(pair.now)
+                .status(pair.now)
                 .peers
                 .iter()
                 .all(|peer| peer.remote.is_some())

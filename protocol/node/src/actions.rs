@@ -19,16 +19,16 @@ impl Node {
     /// The commands that concern no existing machine.
     #[must_use]
     pub fn actions(&self, now: Instant) -> Vec<Action> {
-        let invite = match self.users().needs_admin() {
+        let invite = match self.membership().needs_admin() {
             true => self.must_reach_admin(now),
             false => self.membership.must_be_admin(),
         };
 
         // An admin assigns a guest to its user, and gives a host its first addresses for guests.
-        let own = self.claims();
+        let own = self.membership().claims();
         let offer = self.must_be_member().and(must_be_invited(own));
-        let needs_admin = self.users().needs_admin() || own.guest_blocks().next().is_none();
-        let mut add_guest = offer.clone().and(self.users().must_be_active());
+        let needs_admin = self.membership().needs_admin() || own.guest_blocks().next().is_none();
+        let mut add_guest = offer.clone().and(self.membership().must_be_active());
         if needs_admin && !self.membership.is_admin() {
             add_guest = add_guest.and(self.must_reach_admin(now));
         }
@@ -49,11 +49,13 @@ impl Node {
 
         let (mut actions, decide) = match &machine.details {
             MachineDetails::Node { claims, .. } => (
-                self.actions_on_node(&machine, claims, now),
-                self.membership.must_be_admin().and(must_be_invited(claims)),
+                self.actions_on_node(&machine, &claims, now),
+                self.membership
+                    .must_be_admin()
+                    .and(must_be_invited(&claims)),
             ),
             MachineDetails::Guest(guest) => (
-                self.actions_on_guest(&machine, guest, now),
+                self.actions_on_guest(&machine, &guest, now),
                 self.membership.must_be_admin(),
             ),
         };
@@ -69,10 +71,10 @@ impl Node {
         let id = claims.node.to_string();
         let is_own = claims.node == self.identity.node();
         let sign = must_be_invited(claims).and_then(|()| match claims.roles.admin {
-            true => self.must_have_root_key(),
+            true => self.membership().must_have_root_key(),
             false => self.membership.must_be_admin(),
         });
-        let sign = sign.and(self.select(&id).map(drop));
+        let sign = sign.and(self.membership().select(&id).map(drop));
 
         let rename = match &sign {
             Err(CommandError::NotAdmin) if !is_own => self.may_ask_about(machine, now),
@@ -82,18 +84,23 @@ impl Node {
         };
         let revoke = match self.users().request_for_removal(&id) {
             Ok(Some(_)) => self.must_reach_admin(now),
-            Ok(None) => self.select_revocable(&id, now).map(drop),
+            Ok(None) => self.membership().select_revocable(&id, now).map(drop),
             Err(error) => Err(error),
         };
         let mut actions = vec![("rename", rename), ("assign", sign), ("revoke", revoke)];
 
         actions.push(match claims.roles.admin {
-            true => ("demote", self.select_demotable(&id).map(drop)),
-            false => ("promote", self.select_promotable(&id).map(drop)),
+            true => ("demote", self.membership().select_demotable(&id).map(drop)),
+            false => (
+                "promote",
+                self.membership().select_promotable(&id).map(drop),
+            ),
         });
         if !is_own {
-            let active = self.must_be_member().and(self.users().must_be_active());
-            actions.push(("ping", active.and(self.select(&id).map(drop))));
+            let active = self
+                .must_be_member()
+                .and(self.membership().must_be_active());
+            actions.push(("ping", active.and(self.membership().select(&id).map(drop))));
         }
         actions
     }
@@ -128,7 +135,7 @@ impl Node {
     /// Fails if no other admin can serve a request of this machine.
     fn must_reach_admin(&self, now: Instant) -> Check {
         self.must_be_member()?;
-        self.users().must_be_active()?;
+        self.membership().must_be_active()?;
         let own = self.identity.node();
         let admins = BTreeSet::from_iter(self.members().admins().filter(|admin| *admin != own));
         if self.presence().offline_among(&admins, now) == admins {

@@ -1,7 +1,9 @@
-//! The commands and queries of the components.
+//! The commands that change several components. Each carries out its effects before it returns.
 
-pub(crate) mod access;
-pub(crate) mod certificates;
-pub(crate) mod directory;
+mod access;
+mod certificates;
 pub(crate) mod naming;
-pub(crate) mod peering;
+
+pub use self::access::AccessCommands;
+pub use self::certificates::CertificatesCommands;
+pub use self::naming::{GuestRevocation, NamingCommands};

@@ -1,102 +1,77 @@
 //! The Node: one state machine that makes every decision except what to do with a single packet.
 //!
 //! ```text
-//! new(params, now)                  handle_slow          input that a worker could not decide
-//!                                   handle_persisted     the result of a write
-//! poll_output(now) ─▶ Output        naming_mut().publish, peering_mut().ping, …   commands and inputs of one component
-//!                                   naming().zone, status().view, …               its queries
+//! new(params, now)                  handle_slow, handle_packet, …               inputs for several components
+//! poll_output(now) ─▶ Output        naming_mut().publish, peering_mut().ping, …   commands and inputs of one
+//!                                   naming().zone, membership().select, …       its queries
 //! ```
 //!
 //! Bytes, time and a seed go in; bytes and deadlines come out. The Node must never read a clock,
 //! draw entropy or do I/O.
 //!
-//! `Node` itself only passes events between its components, in `router`. Each component is one
-//! folder with its state, its commands and its queries, so a new command adds no method to `Node`.
-//! Six of them are state machines of their own, which can be tested alone: events go in, and they
-//! return what the Node must do. They never call each other.
+//! Each component is a crate that owns its state: [`overlay`] for peering, [`membership`],
+//! [`directory`], [`naming`], [`access`], [`certificates`], [`presence`] and [`users`]. It gets its
+//! input and a view of the components that it reads, and returns outputs. This crate adds only what
+//! concerns several of them:
 //!
-//! * `peering`: sessions, and paths to other nodes. It borrows `transport`, the tables of peers and
-//!   circuits.
-//! * `directory`: records, and how they spread.
-//! * `membership`: the ledger, enrolments and network secrets.
-//! * `naming`: names, services, guests, and routes to subnets and exits.
-//! * `access`: the access policy, the owner's inbound filter, and the workers' filters.
-//! * `certificates`: the certificates of mesh names.
+//! * `components` builds those views, and `router` passes the outputs on through one queue.
+//! * `inputs` has the inputs of the caller, and `lifecycle` the start and the shutdown.
+//! * `commands` has the commands that change several components, and `transaction` groups them.
+//! * `status` and `actions` describe the whole Node to people.
 //!
-//! `broadcast` chooses the peers that get a broadcast, `presence` tells which machines are online,
-//! and `clock` agrees on the date with peers. `status` describes the whole Node to people, and
-//! changes nothing.
-//!
-//! The commands of membership are still methods of `Node`, in `administration`, `invites`, `roles`,
-//! `dependants`, `root_key`, `open` and `ephemeral`. `command` contains the errors of all commands.
+//! The effects of a command on other components are complete at the next [`Node::poll_output`].
 
 mod actions;
-mod administration;
-mod broadcast;
-mod clock;
 mod commands;
-mod dependants;
-mod ephemeral;
-mod invites;
-mod legacy;
+mod components;
+#[doc(hidden)]
+pub mod fixture;
+mod inputs;
+mod lifecycle;
 pub mod limits;
-mod logins;
-mod open;
 mod output;
-mod presence;
-mod roles;
-mod root_key;
 mod router;
-mod shutdown;
 pub mod state;
 mod status;
 mod transaction;
-mod users;
 
-pub use access::{Exposure, PolicyView, RegoRequest, add_service};
+pub use access::{AccessQueries, Exposure, MachinePolicy, PolicyView, RegoRequest, add_service};
 pub use actions::Action;
-pub use broadcast::{BroadcastCommands, BroadcastQueries};
-pub use certificates::{Certificate, SavedCertificates, x509};
-pub use clock::{ClockCommands, ClockQueries};
-pub use commands::access::reports::MachinePolicy;
-pub use commands::access::{AccessCommands, AccessQueries};
-pub use commands::certificates::{CertificatesCommands, CertificatesQueries};
-pub use commands::directory::{DirectoryCommands, DirectoryQueries};
-pub use commands::naming::guest_removal::GuestRevocation;
-pub use commands::naming::whois::WhoIs;
-pub use commands::naming::{NamingCommands, NamingQueries};
-pub use commands::peering::{PeeringCommands, PeeringQueries};
-pub use component::{CommandError, Event, PeerState, Selected, WaitReason};
-pub use dependants::Dependants;
+pub use certificates::{Certificate, CertificatesQueries, SavedCertificates, x509};
+pub use commands::{AccessCommands, CertificatesCommands, GuestRevocation, NamingCommands};
+pub use component::{Clock, CommandError, Event, PeerState, Selected, WaitReason};
 pub use dht::session::{Event as DhtEvent, Request as DhtRequest, State as DhtState};
-pub use directory::{AppRecord, AppRecordError, AppRecords, OwnAppRecord};
+pub use directory::{
+    AppRecord, AppRecordError, AppRecords, DirectoryCommands, DirectoryQueries, HeldView,
+    OwnAppRecord,
+};
 pub use fastpath::{
     ByFamily, DropReason, Drops, PeerRow, PeerShared, Port, ReplayWindow, Routes, ServicePolicy,
     ShapingFigures, Tables, VwireEnd, VwirePath, WINDOW,
 };
+pub use inputs::Caller;
 pub use keys::{Identity, Secrets};
 pub use ledger::Sso;
-pub use logins::{
-    LoginCommands, LoginOutcome, LoginQueries, LoginSession, LoginTask, LoginWork, Tokens,
-    VerifiedToken,
-};
 pub use membership::{
-    Dismissal, InviteRequest, InviteState, InviteView, JoinError, JoinOutput, Joiner, LoginMethod,
-    LoginPrompt, RendezvousParams, RendezvousStep, Renewal, found, found_open, log,
+    AdmissionView, Dependants, Dismissal, InviteRequest, InviteState, InviteView, JoinError,
+    JoinOutput, Joiner, LoginMethod, LoginPrompt, MembershipCommands, MembershipQueries,
+    RendezvousParams, RendezvousStep, Renewal, RoleChange, found, found_open, log,
 };
 pub use naming::{
     Consent, ExitChoice, ExitParams, ExitState, ExitView, Fenced, Guest, GuestRequest,
     HostAddresses, HostNetworks, HostRoutes, HostedGuest, HostedGuests, NameReservation,
-    NameStatus, PublishError, PublishedService, RouteRefusal, RouteState, RouteView, RouterView,
+    NameStatus, NamingQueries, PublishError, PublishedService, RouteRefusal, RouteState, RouteView,
+    RouterView, WhoIs,
 };
 pub use nat::{
     Diversion, HOPS_MAX, MTU_ASSUMED, MTU_MAX, MTU_MIN, Mtu, Remote, SocketId, UPLINKS_MAX, stun,
 };
-pub use open::AdmissionView;
 pub use output::Output;
 pub use overlay::{
-    Carriers, Counter, DialStreams, Handshakes, HopParams, Io, ShapingParams, ShapingState,
-    ShapingView, StreamAddress, TrafficStats,
+    AnchorView, Carriers, Counter, DhtView, DialStreams, Handshakes, HopParams, Io, Ipv6View,
+    MeshNode, MeshView, Netcheck, Observed, PathView, PeerView, PeeringCommands, PeeringQueries,
+    PortMappingView, Reach, ShapingParams, ShapingState, ShapingView, StreamAddress, TrafficStats,
+    Why, WhyAttempt, describe_nat,
 };
 pub use presence::{MachineDetails, MachineView, Presence, PresenceCommands, PresenceQueries};
 pub use problem::CertificateError;
@@ -105,42 +80,36 @@ pub use registry::limits::GUEST_ANSWER_TTL_S_MAX;
 pub use registry::zone::{Instance, Zone, ZoneNode, ZoneService};
 pub use registry::zone_change::{ZoneChange, changes};
 pub use registry::{Sequence, ZoneGuest};
-pub use roles::RoleChange;
 pub use routing::range::{RangeError, choose_ipv4_range, choose_large_ipv4_range};
-pub use status::{
-    AnchorView, DhtView, HeldView, Ipv6View, MeshNode, MeshView, Netcheck, Observed, PathView,
-    PeerView, PortMappingView, Reach, StatusQueries, View, Why, WhyAttempt, describe_nat,
-};
+pub use status::View;
 pub use users::{
-    CertificateRequest, Granted, GuestPlan, HostingRequest, SshLogin, UserCommands, UserOutcome,
-    UserQueries, UserView,
+    CertificateRequest, Granted, GuestPlan, HostingRequest, LoginOutcome, LoginSession, LoginTask,
+    LoginWork, SshLogin, Tokens, UserCommands, UserOutcome, UserQueries, UserView, VerifiedToken,
 };
 pub use wire::service::{
     HealthCheck, HealthCheckError, Host, HttpPath, Sharing, Target, TargetError, machine_address,
 };
 
-use crate::presence::sightings::LastSeen;
 use access::Access;
-use clock::Clock;
+use certificates::Certificates;
 use component::due;
 use directory::Directory;
 use directory::state::{Leases, StoredRecords};
-use fastpath::SlowInput;
 use keys::Random;
 use ledger::{Legacy, StoredLedger};
 use membership::Membership;
 use membership::state::{IssuedInvite, Network};
 use naming::Naming;
-use nat::Source;
-use overlay::{Peering, Transport};
+use overlay::Peering;
+use presence::{LastSeen, Sightings};
 use router::{Queue, StateFiles, TableState};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use users::Users;
+use wire::Revisions;
 use wire::enrolment::Contact;
 use wire::handshake::Suite;
-use wire::{Record, Revisions};
-use zeroize::Zeroize;
 
 /// The initial state and the settings of a Node.
 pub struct Params {
@@ -194,23 +163,6 @@ pub struct Params {
     pub unix_s: u64,
 }
 
-impl Params {
-    fn for_peering(&self) -> overlay::Params<'_> {
-        overlay::Params {
-            identity: &self.identity,
-            secrets: &self.network.secrets,
-            rekey_after: self.rekey_after,
-            suites: &self.suites,
-            revisions: self.revisions,
-            hop: self.hop,
-            streams: self.streams,
-            mtu_max: self.mtu_max,
-            test_port: self.test_port,
-            seed: &self.seed,
-        }
-    }
-}
-
 /// The state machine of one node.
 pub struct Node {
     identity: Identity,
@@ -224,239 +176,22 @@ pub struct Node {
     outputs_for_programs: VecDeque<Output>,
     files: StateFiles,
     tables: TableState,
-    transport: Transport,
     peering: Peering,
     directory: Directory,
     membership: Membership,
     naming: Naming,
     access: Access,
-    /// `None` until [`crate::commands::certificates::CertificatesCommands::start_certificates`].
-    certificates: Option<certificates::Certificates>,
-    broadcasts: broadcast::Broadcasts,
-    sweep: open::Sweep,
-    sightings: presence::Sightings,
-    requests: users::Requests,
-    logins: logins::Logins,
+    /// `None` until [`CertificatesCommands::start_certificates`].
+    certificates: Option<Certificates>,
+    sightings: Sightings,
+    users: Users,
 }
 
 impl Node {
-    /// Creates a Node. At the first poll it starts handshakes with the known peers that it wants to
-    /// keep.
-    #[must_use]
-    pub fn new(mut params: Params, now: Instant) -> Self {
-        let root = *params.network.chain.root();
-        params.network.secrets.add_permanent(&root);
-        let mut random = Random::new(params.seed);
-        params.seed.zeroize();
-        // The serial starts at the current time in seconds, so that it also grows across restarts.
-        let zone = Zone {
-            serial: params.unix_s as u32,
-            ..Zone::empty(params.network.name.clone(), params.identity.node())
-        };
-        let directory = Directory::new(
-            &params.identity,
-            params.full_replication_max,
-            params.app_records.clone(),
-            &mut random,
-            now,
-        );
-        let peering = Peering::new(&params.for_peering(), &mut random, now);
-        let membership = Membership::new(
-            params.network.clone(),
-            &params.ledger,
-            params.legacy.clone(),
-            params.invites.clone(),
-            &mut random,
-            now,
-        );
-        let files = StateFiles::new(&params, &membership.members().ledger);
-        // The bytes are freed before anything else is built.
-        drop((params.ledger, params.legacy));
-
-        let mut node = Self {
-            clock: Clock::new(params.unix_s, now),
-            random,
-            drops: Arc::default(),
-            queue: Queue::default(),
-            outputs: VecDeque::new(),
-            outputs_for_programs: VecDeque::new(),
-            files,
-            tables: TableState::default(),
-            transport: Transport::default(),
-            peering,
-            directory,
-            access: Access::new(
-                open::required_policy(&params.network),
-                params.revisions.highest(),
-                now,
-            ),
-            certificates: None,
-            broadcasts: broadcast::Broadcasts::default(),
-            sweep: open::Sweep::default(),
-            sightings: presence::Sightings::new(&params.last_seen),
-            requests: users::Requests::default(),
-            logins: logins::Logins::default(),
-            membership,
-            naming: Naming::new(
-                zone,
-                params.published_services,
-                params.guests,
-                params.exit,
-                now,
-            ),
-            identity: params.identity,
-        };
-
-        node.naming_mut()
-            .handle_host_networks(HostNetworks::default(), None);
-        node.restore(params.records.records, params.leases, &params.contacts, now);
-        node
-    }
-
-    fn restore(
-        &mut self,
-        records: Vec<Record>,
-        mut leases: Leases,
-        contacts: &[Contact],
-        now: Instant,
-    ) {
-        if self.members().is_open() {
-            self.membership
-                .restore_places(leases.places.take(), self.random.u32());
-            self.report_listing(self.identity.node(), now);
-        }
-        if self.membership.is_public() {
-            self.directory.handle_public(self.identity.node());
-        }
-
-        self.review_size(now);
-        self.restore_records(records, now);
-        self.with_directory(
-            |directory, context| directory.restore_leases(leases, context, now),
-            now,
-        );
-
-        for contact in contacts {
-            self.peering_mut()
-                .learn_contact(contact, Source::Remembered, now);
-        }
-
-        self.remove_ended_ephemerals(now);
-        self.announce(now);
-        self.with_naming(|naming, context| naming.publish_guest_records(context), now);
-        self.with_directory(
-            |directory, context| directory.publish_app_records(context, now),
-            now,
-        );
-
-        let known = self.directory.known_shard();
-        let system_s = self.clock.system_s(now);
-        // Callers may read the zone before the first poll. The next one is due without a pause.
-        self.with_naming(
-            |naming, context| naming.make_zone(context, known, system_s),
-            now,
-        );
-
-        self.run_access(now);
-        self.access_mut().report_policy(now);
-        self.start_open_network(now);
-        self.review_legacy(now);
-
-        // The caller starts with the current state, but changes must still reach the disk.
-        self.postpone_writes(now);
-        self.outputs_for_programs.clear();
-        self.naming.resend_routes();
-    }
-
-    fn restore_records(&mut self, records: Vec<Record>, now: Instant) {
-        self.with_membership(
-            |membership, context| membership.store_first_entries(context),
-            now,
-        );
-        for record in records {
-            self.with_directory(
-                |directory, context| directory.restore(&record, context, now),
-                now,
-            );
-        }
-
-        // We have no member record of a machine that has never run.
-        self.refresh_peers(now);
-    }
-
-    /// Handles input that a worker could not decide.
-    pub fn handle_slow(&mut self, input: SlowInput, remote: Remote, now: Instant) {
-        match input {
-            SlowInput::Datagram(bytes) => self.consume_datagram(&bytes, remote, now),
-            SlowInput::Control { session, message } => {
-                if let Some(node) = self.session_used(session, remote, now) {
-                    self.consume_control(node, &message, remote, now);
-                }
-            }
-            SlowInput::Answer(bytes) => {
-                self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
-            }
-            SlowInput::HopBudgetExhausted => self.peering.relay.refill_budgets(now),
-            SlowInput::ExitBudgetExhausted { peer } => {
-                if let Some(node) = self.transport.peers.at(peer) {
-                    self.naming.handle_exhausted_budget(node, now);
-                }
-            }
-            SlowInput::Rejected {
-                session,
-                packet,
-                reason,
-            } => {
-                self.drops.count(reason);
-                // A rejected packet may also stand in for a notice: it can be the first use of its
-                // session, or come from a new address.
-                if let Some(node) = self.session_used(session, remote, now) {
-                    self.answer_rejected(&node, packet, now);
-                }
-            }
-            SlowInput::Stalled { peer } => {
-                if let Some(peer) = self
-                    .transport
-                    .peers
-                    .at(peer)
-                    .and_then(|node| self.transport.peers.get_mut(&node))
-                {
-                    peer.paths.handle_stall(false, now);
-                }
-            }
-            SlowInput::Notice { session } => {
-                self.session_used(session, remote, now);
-            }
-        }
-    }
-
-    /// Counters of dropped packets, shared with the workers.
-    #[must_use]
-    pub fn drops(&self) -> Arc<Drops> {
-        self.drops.clone()
-    }
-
-    /// Applies changed settings: the age at which sessions are rekeyed, the limits for relaying,
-    /// and those for exit traffic.
-    pub fn handle_settings(
-        &mut self,
-        rekey_after: Duration,
-        hop: HopParams,
-        exit: ExitParams,
-        now: Instant,
-    ) {
-        self.peering.sessions.rekey_after = rekey_after;
-        if self.peering.relay.set_params(hop) {
-            self.peering
-                .link_states
-                .handle_change(&mut self.transport.peers, now);
-        }
-        self.naming.handle_exit_params(exit);
-    }
-
     /// Returns the next action. Call it after each input, or batch of inputs, until it returns
     /// [`Output::Wait`].
     pub fn poll_output(&mut self, now: Instant) -> Output {
+        self.route(now);
         if self.outputs.is_empty() && self.outputs_for_programs.is_empty() {
             self.run_timers(now);
         }
@@ -487,6 +222,12 @@ impl Node {
         self.membership.next_review()
     }
 
+    /// Counters of dropped packets, shared with the workers.
+    #[must_use]
+    pub fn drops(&self) -> Arc<Drops> {
+        self.drops.clone()
+    }
+
     /// Does everything that is due. It is called at every poll, so each part must cost little if
     /// nothing is due.
     ///
@@ -507,8 +248,8 @@ impl Node {
         self.run_access(now);
         self.run_certificates(now);
         self.users_mut().handle_timeout(now);
-        self.access.inbound.age_flows(now);
-        self.broadcast_mut().send_broadcasts(now);
+        self.route(now);
+        self.send_broadcasts(now);
         self.write_files(now);
     }
 
@@ -517,118 +258,18 @@ impl Node {
         let deadlines = [
             self.membership.deadline(),
             self.directory.deadline(),
-            self.with_peering(|peering, context| peering.deadline(context, now), now),
+            self.peering_mut().deadline(now),
             self.naming.deadline(),
             self.access.deadline(),
-            self.requests.deadline(),
+            self.users.deadline(),
             due(
-                self.certificates
-                    .as_ref()
-                    .map(|certificates| certificates.next_round),
+                self.certificates.as_ref().map(Certificates::deadline),
                 WaitReason::Certificates,
             ),
-            due(self.tables.postponed, WaitReason::Zone),
-            due(self.files.due.values().min().copied(), WaitReason::Persist),
+            self.tables.deadline(),
+            self.files.deadline(),
         ];
         let next = deadlines.into_iter().flatten().min_by_key(|(at, _)| *at);
         next.expect("the review of credentials is always due at some time")
-    }
-}
-
-/// The components. A command borrows the whole Node, so that its effects reach the other components
-/// before it returns.
-impl Node {
-    /// Sessions, paths, and the ways to find peers.
-    #[must_use]
-    pub fn peering(&self) -> PeeringQueries<'_> {
-        PeeringQueries { node: self }
-    }
-
-    /// Like [`Node::peering`], for changes.
-    pub fn peering_mut(&mut self) -> PeeringCommands<'_> {
-        PeeringCommands { node: self }
-    }
-
-    /// Application records, and lookups of names.
-    #[must_use]
-    pub fn directory(&self) -> DirectoryQueries<'_> {
-        DirectoryQueries { node: self }
-    }
-
-    /// Like [`Node::directory`], for changes.
-    pub fn directory_mut(&mut self) -> DirectoryCommands<'_> {
-        DirectoryCommands { node: self }
-    }
-
-    /// Services, guests, routes and exits.
-    #[must_use]
-    pub fn naming(&self) -> NamingQueries<'_> {
-        NamingQueries { node: self }
-    }
-
-    /// Like [`Node::naming`], for changes.
-    pub fn naming_mut(&mut self) -> NamingCommands<'_> {
-        NamingCommands { node: self }
-    }
-
-    /// The access policy, and the inbound filter.
-    #[must_use]
-    pub fn access(&self) -> AccessQueries<'_> {
-        AccessQueries { node: self }
-    }
-
-    /// Like [`Node::access`], for changes.
-    pub fn access_mut(&mut self) -> AccessCommands<'_> {
-        AccessCommands { node: self }
-    }
-
-    /// The certificates of mesh names.
-    #[must_use]
-    pub fn certificates(&self) -> CertificatesQueries<'_> {
-        CertificatesQueries { node: self }
-    }
-
-    /// Like [`Node::certificates`], for changes.
-    pub fn certificates_mut(&mut self) -> CertificatesCommands<'_> {
-        CertificatesCommands { node: self }
-    }
-
-    /// Broadcast and multicast.
-    #[must_use]
-    pub fn broadcast(&self) -> BroadcastQueries<'_> {
-        BroadcastQueries { node: self }
-    }
-
-    /// Like [`Node::broadcast`], for changes.
-    pub fn broadcast_mut(&mut self) -> BroadcastCommands<'_> {
-        BroadcastCommands { node: self }
-    }
-
-    /// The machines of the network, and whether they are online.
-    #[must_use]
-    pub fn presence(&self) -> PresenceQueries<'_> {
-        PresenceQueries { node: self }
-    }
-
-    /// Like [`Node::presence`], for changes.
-    pub fn presence_mut(&mut self) -> PresenceCommands<'_> {
-        PresenceCommands { node: self }
-    }
-
-    /// The wall clock.
-    #[must_use]
-    pub fn clock(&self) -> ClockQueries<'_> {
-        ClockQueries { node: self }
-    }
-
-    /// Like [`Node::clock`], for changes.
-    pub fn clock_mut(&mut self) -> ClockCommands<'_> {
-        ClockCommands { node: self }
-    }
-
-    /// The state of the whole Node, for people.
-    #[must_use]
-    pub fn status(&self) -> StatusQueries<'_> {
-        StatusQueries { node: self }
     }
 }

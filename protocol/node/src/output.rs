@@ -45,7 +45,7 @@ pub enum Output {
         /// From [`crate::UserCommands::ask`].
         ticket: u64,
         /// The result.
-        result: Result<super::Granted, component::CommandError>,
+        result: Result<users::Granted, component::CommandError>,
     },
     /// Our own mesh addresses have changed.
     Addresses(Vec<IpAddr>),

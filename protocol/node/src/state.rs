@@ -6,4 +6,4 @@ pub use directory::state::{
 };
 pub use membership::state::*;
 
-pub use crate::presence::LastSeen;
+pub use presence::LastSeen;

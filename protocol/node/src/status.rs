@@ -1,33 +1,16 @@
-//! The status of a Node, for users and programs.
+//! The status of a Node, which combines what its components know. It changes nothing.
 
-mod diagnosis;
-mod limits;
-mod mesh;
-mod problems;
-mod setbacks;
-
-pub use diagnosis::{
-    AnchorView, DhtView, Ipv6View, Netcheck, Observed, PathView, PortMappingView, Reach, Why,
-    WhyAttempt, describe_nat,
-};
-pub use mesh::{MeshNode, MeshView};
-
-use super::Node;
+use crate::Node;
 use crate::limits::MEMBERS_SHOWN_MAX;
 use component::PeerState;
-use nat::Remote;
-use overlay::{Peer, ShapingView};
-use problem::Problem;
-use std::net::IpAddr;
-use std::time::{Duration, Instant};
-use wire::credential::Claims;
-use wire::{Candidate, Commitment, Name, NodeId, Revision, Revisions};
-
-/// The queries that describe the whole Node to people, from [`Node::status`].
-#[derive(Clone, Copy)]
-pub struct StatusQueries<'a> {
-    pub(super) node: &'a Node,
-}
+use directory::HeldView;
+use directory::limits::is_near_limit;
+use ledger::Invite;
+use membership::Usage;
+use overlay::{PeerView, clock_mismatches};
+use problem::{Limit, Problem};
+use std::time::Instant;
+use wire::{Candidate, Claims, Commitment, Name};
 
 /// The status of the whole Node.
 #[derive(Debug, Clone)]
@@ -60,82 +43,18 @@ pub struct View {
     pub problems: Vec<Problem>,
 }
 
-/// The records that this node holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HeldView {
-    /// Number of all records.
-    pub records: usize,
-    /// Number of service records and claims in our shard, including expired ones that we remember.
-    /// They count towards `full_replication_max`.
-    pub sharded: usize,
-    /// The maximum for `sharded`. The node switches to a smaller shard above it.
-    pub full_replication_max: usize,
-    /// Number of shards that the services are split into, from this node's point of view.
-    pub shards: u32,
-    /// Whether we hold all records of our shard.
-    pub is_complete: bool,
-    /// Whether there are more records than we may hold, and too few other nodes to share them with.
-    pub overflows: bool,
-}
-
-/// The status of one peer.
-#[derive(Debug, Clone)]
-pub struct PeerView {
-    /// Its id.
-    pub node: NodeId,
-    /// Its name.
-    pub name: Name,
-    /// Its mesh addresses.
-    pub addresses: Vec<IpAddr>,
-    /// State of the connection.
-    pub state: PeerState,
-    /// Remote address of the primary path.
-    pub remote: Option<Remote>,
-    /// How packets reach it.
-    pub path: PathView,
-    /// Round trip of that path.
-    pub round_trip: Option<Duration>,
-    /// Lost probes of that path per thousand; `None` until measured.
-    pub loss_per_mille: Option<u16>,
-    /// MTU of that path, in bytes; `None` until measured.
-    pub mtu: Option<u16>,
-    /// The choice of that path, and the shaping of the packets on it.
-    pub shaping: ShapingView,
-    /// Bytes of inner packets received.
-    pub rx_bytes: u64,
-    /// Bytes of inner packets sent.
-    pub tx_bytes: u64,
-    /// Inner packets received.
-    pub rx_packets: u64,
-    /// Inner packets sent.
-    pub tx_packets: u64,
-    /// Age of the latest handshake.
-    pub last_handshake: Option<Duration>,
-    /// How many seconds its clock is ahead of ours, negative if behind; `None` until we know.
-    pub clock_ahead_s: Option<i64>,
-    /// The protocol revision of the session; `None` without a session.
-    pub revision: Option<Revision>,
-    /// The protocol revisions that it supports; `None` until we know.
-    pub revisions: Option<Revisions>,
-    /// Whether the session keys include an ML-KEM secret, so that recorded packets stay secret;
-    /// `None` without a session.
-    pub is_post_quantum: Option<bool>,
-    /// Whether it is a provisional member.
-    pub is_provisional: bool,
-}
-
-impl StatusQueries<'_> {
+impl Node {
     /// The current status.
     #[must_use]
-    pub fn view(self, now: Instant) -> View {
-        let own = self.node.claims().clone();
-        let network = &self.node.members().network;
-        let members = self.node.members();
+    pub fn status(&self, now: Instant) -> View {
+        let own = self.membership().claims().clone();
+        let network = self.members().network();
+        let members = self.members();
         let is_complete = members.listed_count() <= MEMBERS_SHOWN_MAX;
         let mut present: Vec<&Claims> = if is_complete {
             members.iter().collect()
         } else {
-            let peers = self.node.transport.peers.keys();
+            let peers = self.peering.peers().keys();
             peers.filter_map(|node| members.credentials(node)).collect()
         };
         let partner = members.sole_partner();
@@ -150,7 +69,9 @@ impl StatusQueries<'_> {
             .into_iter()
             .chain(&former)
             .filter(|claims| claims.node != own.node);
-        let mut peers: Vec<PeerView> = others.map(|claims| self.peer_view(claims, now)).collect();
+        let mut peers: Vec<PeerView> = others
+            .map(|claims| self.peering().peer_view(claims, now))
+            .collect();
         peers.sort_by(|a, b| (&a.name, a.node).cmp(&(&b.name, b.node)));
 
         View {
@@ -159,11 +80,11 @@ impl StatusQueries<'_> {
             is_root_key_only_here: network.root.is_some()
                 && !network.has_root_copy
                 && peers.iter().any(|peer| peer.state != PeerState::Revoked),
-            epoch: self.node.epoch(),
-            commitment: self.node.membership.commitment(),
-            is_revoked: self.node.membership.is_revoked(),
-            candidates: self.node.peering.reachability().advertised.to_vec(),
-            held: self.held(),
+            epoch: self.membership().epoch(),
+            commitment: self.membership.commitment(),
+            is_revoked: self.membership.is_revoked(),
+            candidates: self.peering.candidates().to_vec(),
+            held: self.directory().held(),
             problems: self.problems(&peers, now),
             peers,
             omitted_members: if is_complete {
@@ -175,81 +96,106 @@ impl StatusQueries<'_> {
         }
     }
 
-    /// The status of another node; `None` if it has never been a member.
-    #[must_use]
-    pub fn peer(self, node: &NodeId, now: Instant) -> Option<PeerView> {
-        let members = self.node.members();
-        let is_partner = members.sole_partner().is_some_and(|it| it.node == *node);
-        let is_listed =
-            members.credentials(node).is_some() || members.is_former(node) || is_partner;
-        let claims = members.last_claims(node).filter(|_| is_listed)?;
-        (*node != members.own_id()).then(|| self.peer_view(&claims, now))
+    /// All problems. `peers` must be from the same view.
+    fn problems(&self, peers: &[PeerView], now: Instant) -> Vec<Problem> {
+        let (membership, peering, naming) = (self.membership(), self.peering(), self.naming());
+        if membership.is_revoked() {
+            return vec![Problem::Revoked];
+        }
+        if let Some(problem) = self.users().own_problem() {
+            return vec![problem];
+        }
+
+        // Our own membership.
+        let mut problems = Vec::from_iter(peering.own_clock(peers, now));
+        problems.extend(membership.own_admission());
+        problems.extend(membership.lease_problem());
+        problems.extend(membership.ephemeral_problem());
+        problems.extend(membership.provisional_problem(now));
+        problems.extend(self.users().login_problems(now));
+        problems.extend(peering.duplicates(now));
+
+        // Traffic that is blocked.
+        problems.extend(self.access.problems());
+        problems.extend(naming.exit_problem(now));
+        problems.extend(peering.silence(now));
+        problems.extend(peering.missing_secrets(now));
+        problems.extend(naming.fault_problems());
+
+        // Decisions that do not hold.
+        problems.extend(membership.setbacks(self.access().comparer()));
+        problems.extend(self.users().problems());
+
+        // Single peers.
+        problems.extend(peering.refusals(now));
+        problems.extend(peering.revision_mismatches());
+        problems.extend(clock_mismatches(peers));
+        problems.extend(
+            membership
+                .withheld_epoch(now)
+                .map(|epoch| Problem::NetworkKeyMissing { epoch }),
+        );
+
+        // Names and routes.
+        if self.directory.registry().overflows() {
+            problems.push(Problem::RegistryFull);
+        }
+        problems.extend(naming.names_of_others());
+        problems.extend(peering.url_problem());
+        problems.extend(naming.problems());
+
+        problems.extend(self.near_limits(now));
+        problems
     }
 
-    /// Summary of the records that this node holds.
-    #[must_use]
-    pub fn held(self) -> HeldView {
-        let registry = self.node.directory.registry();
-        HeldView {
-            records: registry.len(),
-            sharded: registry.in_shard(),
-            full_replication_max: registry.full_replication_max(),
-            shards: 1 << registry.shard().depth(),
-            overflows: registry.overflows(),
-            is_complete: registry
-                .shard()
-                .is_within(self.node.directory.known_shard()),
+    fn near_limits(&self, now: Instant) -> Vec<Problem> {
+        let mut usages = self.peering().limits().to_vec();
+        usages.extend(self.access.rego_usage());
+
+        let registry = self.directory.registry();
+        if !registry.can_split() {
+            let (used, max) = (registry.in_shard(), registry.full_replication_max());
+            usages.push((Limit::Services, used, max));
         }
+
+        // Only an admin can do anything about the others.
+        if self.membership.is_admin() {
+            usages.extend(self.membership().limits_of_network(now));
+        }
+
+        let is_near = |(_, used, max): &Usage| is_near_limit(*used, *max);
+        let problem = |(limit, used, max)| Problem::LimitNear { limit, used, max };
+        usages.into_iter().filter(is_near).map(problem).collect()
     }
 
-    fn peer_view(self, claims: &Claims, now: Instant) -> PeerView {
-        let is_revoked = self.node.members().is_former(&claims.node);
-        let peer = if is_revoked {
-            None
-        } else {
-            self.node.transport.peers.get(&claims.node)
-        };
-        let absent = if is_revoked {
-            PeerState::Revoked
-        } else if self.node.transport.peers.is_partial && !self.node.membership.is_revoked() {
-            PeerState::Idle
-        } else {
-            PeerState::Offline
-        };
+    /// Whether other machines depend on sending to our port first: this node is alone, has a public
+    /// address, has an open invite, or has guests. Other nodes work behind a closed firewall, as
+    /// they do behind a NAT.
+    #[must_use]
+    pub fn expects_to_be_dialled(&self, now: Instant) -> bool {
+        let own = self.membership().claims();
+        let members = self.members();
+        let system_s = self.clock.system_s(now);
+        let is_ours =
+            |invite: &Invite| invite.maker == own.node && members.is_usable(invite, system_s);
+        let is_alone = self.members().iter().all(|claims| claims.node == own.node);
 
-        let (rx_bytes, tx_bytes) = peer.map_or((0, 0), |peer| peer.shared.bytes());
-        let (rx_packets, tx_packets) = peer.map_or((0, 0), |peer| peer.shared.packets());
-        // Path, round trip, loss and MTU are shown only while there is a session.
-        let connected = peer.filter(|peer| peer.is_connected());
-        let mtu = connected
-            .map(|peer| peer.path_mtu.mtu())
-            .filter(|mtu| mtu.is_measured);
+        let is_entry_node = own.roles.admin
+            && self
+                .membership()
+                .admission()
+                .is_ok_and(|admission| admission.is_open);
+        let has_guests = self
+            .naming()
+            .hosted_guests()
+            .values()
+            .any(|guest| !guest.is_transient);
+        let is_public = !own.roles.is_public() && self.peering.may_be_dialled();
 
-        PeerView {
-            node: claims.node,
-            name: claims.name.clone(),
-            addresses: vec![claims.ipv4.addr().into(), claims.ipv6().into()],
-            state: peer.map_or(absent, |peer| peer.state(now)),
-            remote: connected.and_then(|peer| peer.paths.primary()),
-            path: peer.map_or(PathView::None, |peer| self.path_of(peer)),
-            round_trip: connected.and_then(|peer| peer.paths.data_round_trip()),
-            loss_per_mille: connected.and_then(|peer| peer.paths.loss_per_mille()),
-            mtu: mtu.map(|mtu| mtu.length),
-            shaping: peer
-                .map(|peer| self.node.peering.shaping.view(peer))
-                .unwrap_or_default(),
-            rx_bytes,
-            tx_bytes,
-            rx_packets,
-            tx_packets,
-            last_handshake: peer
-                .and_then(|p| p.last_handshake)
-                .map(|at| now.saturating_duration_since(at)),
-            clock_ahead_s: peer.and_then(|peer| self.node.clock().clock_ahead_s(peer, now)),
-            revision: peer.and_then(Peer::revision),
-            revisions: peer.and_then(|peer| peer.revisions),
-            is_post_quantum: peer.and_then(Peer::is_post_quantum),
-            is_provisional: claims.roles.is_provisional && !is_revoked,
-        }
+        is_alone
+            || is_entry_node
+            || has_guests
+            || is_public
+            || members.ledger().unspent_invites().any(is_ours)
     }
 }

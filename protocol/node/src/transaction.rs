@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use super::Node;
-use crate::open::required_policy;
+use crate::lifecycle::required_policy;
 use component::state::StateFile;
 
 impl Node {
@@ -16,9 +16,15 @@ impl Node {
     /// Writes the entries of the transaction, and returns whether it has any. If that write fails,
     /// [`Node::take_unsaved`] says so.
     pub fn commit(&mut self, now: Instant) -> bool {
-        let has_entries = self.ledger().has_unsaved();
+        self.route(now);
+        let has_entries = self.membership().ledger().has_unsaved();
         self.with_membership(|membership, _| membership.hold_writes(false), now);
         has_entries
+    }
+
+    /// Whether decisions were taken back since the last call, because they could not be written.
+    pub fn take_unsaved(&mut self) -> bool {
+        self.membership.take_unsaved()
     }
 
     /// Whether [`Node::poll_output`] has an action that needs no timer, such as a command's write.
@@ -29,7 +35,8 @@ impl Node {
 
     /// Takes the entries of the transaction back.
     pub fn roll_back(&mut self, now: Instant) {
-        if self.ledger().has_unsaved() {
+        self.route(now);
+        if self.membership().ledger().has_unsaved() {
             self.expect_entries_taken_back();
             self.with_membership(|membership, context| membership.take_back(context), now);
         }
@@ -40,6 +47,6 @@ impl Node {
     pub(super) fn expect_entries_taken_back(&mut self) {
         self.files.replace_next_time(StateFile::Ledger);
         self.access
-            .require(required_policy(&self.members().network));
+            .require(required_policy(self.members().network()));
     }
 }

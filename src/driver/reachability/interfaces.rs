@@ -41,8 +41,7 @@ impl Reachability {
             (true, false) => tracing::info!("this machine is no longer on a metered link"),
             _ => {}
         }
-        node.peering_mut()
-            .handle_metered(uplinks.is_metered(), clock::now());
+        node.handle_metered(uplinks.is_metered(), clock::now());
 
         if uplinks.has_moved_since(&before) {
             self.leave_former_uplink(node);

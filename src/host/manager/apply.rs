@@ -154,7 +154,9 @@ impl HostManager {
             names.forwarding.serve_host(status.sends_all_queries);
             names.forwarding.set_confines_names(status.confines_names);
             // The server gives up its redirects only once, so there are at most two rounds.
-            if status.redirects_ports || !names.bind_directly(node.claims(), &interface.addresses) {
+            if status.redirects_ports
+                || !names.bind_directly(node.membership().claims(), &interface.addresses)
+            {
                 return;
             }
             routes.port_redirects.clear();
@@ -250,18 +252,20 @@ impl HostManager {
             self.stop_names(directory).await;
             self.start_names(node);
         } else {
-            self.desired
-                .names
-                .rebind(node.claims(), &self.desired.interface.addresses);
+            self.desired.names.rebind(
+                node.membership().claims(),
+                &self.desired.interface.addresses,
+            );
             self.refresh_dns_clients(node);
         }
         self.reconcile(node, directory).await;
     }
 
     pub(super) fn start_names(&mut self, node: &Node) {
-        self.desired
-            .names
-            .start(node.claims(), &self.desired.interface.addresses);
+        self.desired.names.start(
+            node.membership().claims(),
+            &self.desired.interface.addresses,
+        );
         self.refresh_dns_clients(node);
     }
 

@@ -38,7 +38,10 @@ impl HostManager {
         if is_offered && self.desired.exit.is_closed() {
             return Err(RequestError::UsesExit);
         }
-        let expected = SocketAddr::new(node.claims().ipv4.addr().into(), name_service::PORT);
+        let expected = SocketAddr::new(
+            node.membership().claims().ipv4.addr().into(),
+            name_service::PORT,
+        );
         if is_offered
             && !self
                 .name_service()

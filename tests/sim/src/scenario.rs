@@ -136,7 +136,7 @@ impl Scenario {
         let machines = self.world.machines().iter().enumerate();
         machines.filter_map(|(number, machine)| {
             let View { own, problems, .. } = self.world.view(number)?;
-            let entries = machine.node()?.ledger().len();
+            let entries = machine.node()?.membership().ledger().len();
             let (id, name, is_admin) = (own.node.short(), own.name, own.roles.admin);
             Some(format!(
                 "m{number} is {id} {name}, admin: {is_admin}, {entries} entries, {problems:?}\n"

@@ -140,7 +140,7 @@ impl Calls {
 fn explain(world: &World, from: usize, to: usize) -> String {
     let why = |from: usize, to: usize| {
         let node = world.machines()[from].node()?;
-        Some(node.status().why(&world.machines()[to].id(), world.now()))
+        Some(node.peering().why(&world.machines()[to].id(), world.now()))
     };
     let kinds = [from, to].map(kind_of);
     format!(

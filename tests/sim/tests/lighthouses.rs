@@ -441,7 +441,7 @@ fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost() {
         run(&mut world, 8 * SECOND);
 
         for lighthouse in &lighthouses {
-            let nodes = node(&world, *lighthouse).status().mesh().nodes;
+            let nodes = node(&world, *lighthouse).peering().mesh().nodes;
             let has_arrived = nodes.iter().any(|it| it.node == id && !it.is_hop);
             assert!(has_arrived, "from {leaf} at {lighthouse}");
         }

@@ -127,7 +127,7 @@ fn sight(world: &World, from: usize, to: usize) -> String {
         return format!("{from} or {to} does not run\n");
     };
     let now = world.now();
-    let netcheck = node.status().netcheck(now);
+    let netcheck = node.peering().netcheck(now);
     let ways: Vec<String> = anchors(world)
         .into_iter()
         .map(|anchor| way(node, anchor, now))
@@ -139,7 +139,7 @@ fn sight(world: &World, from: usize, to: usize) -> String {
             .iter()
             .map(|anchor| anchor.name.to_string())
             .collect::<Vec<_>>(),
-        node.status().why(&other.status().view(now).own.node, now)
+        node.peering().why(&other.status(now).own.node, now)
     )
 }
 
@@ -148,16 +148,15 @@ fn anchors(world: &World) -> Vec<&Node> {
     let now = world.now();
     let nodes = world.machines().iter().filter_map(sim::Machine::node);
     nodes
-        .filter(|node| node.status().netcheck(now).is_anchor)
+        .filter(|node| node.peering().netcheck(now).is_anchor)
         .collect()
 }
 
 /// The path from one node to another, as text.
 fn way(from: &Node, to: &Node, now: Instant) -> String {
-    let own = to.status().view(now).own;
+    let own = to.status(now).own;
     let peer = from
-        .status()
-        .view(now)
+        .status(now)
         .peers
         .into_iter()
         .find(|peer| peer.node == own.node);

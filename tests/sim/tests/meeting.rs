@@ -87,7 +87,7 @@ fn beside_a_reachable_member_a_laptop_seldom_wakes_and_spares_a_metered_link() {
         pair.move_laptop(Access::Ordinary);
         let world = &mut pair.world;
         world.command(Pair::LAPTOP, |node, now| {
-            node.peering_mut().handle_metered(is_metered, now);
+            node.handle_metered(is_metered, now);
             Ok(())
         });
         world.run_for(HOUR / 12).unwrap();

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use data_encoding::HEXUPPER;
-use node::{CertificateError, Node};
+use hopmesh::engine::Driver;
+use node::CertificateError;
 use pem::{EncodeConfig, LineEnding, Pem};
 use platform::clock;
 use ring::digest::{SHA256, digest};
@@ -30,9 +31,8 @@ impl api::certificates_server::Certificates for ControlThread {
     ) -> Reply<api::GetCertificateReply> {
         let text = call.into_inner().name;
         let requested = self.run(move |driver| {
-            let name = parse_name(&text, &driver.node)?;
+            let name = parse_name(&text, driver)?;
             driver
-                .node
                 .certificates_mut()
                 .request_certificate(&name, clock::now())
                 .map_err(unavailable)?;
@@ -41,7 +41,7 @@ impl api::certificates_server::Certificates for ControlThread {
         let name = requested.await?;
 
         let certificate = self
-            .await_certificate(move |node, now| node.certificates().certificate(&name, now))
+            .await_certificate(move |driver, now| driver.certificates().certificate(&name, now))
             .await?;
         let certificate = certificate.map_err(unavailable)?;
 
@@ -62,17 +62,14 @@ impl api::certificates_server::Certificates for ControlThread {
         _: Request<api::GetAuthorityRequest>,
     ) -> Reply<api::GetAuthorityReply> {
         let requested = self.run(|driver| {
-            driver
-                .node
-                .certificates_mut()
-                .request_authority(clock::now());
-            let certificates = driver.node.certificates();
+            driver.certificates_mut().request_authority(clock::now());
+            let certificates = driver.certificates();
             let zone = certificates.certificate_zone().to_owned();
             Ok((zone, certificates.authority_terms()))
         });
         let (zone, terms) = requested.await?;
         let der = self
-            .await_certificate(|node, now| node.certificates().authority(now))
+            .await_certificate(|driver, now| driver.certificates().authority(now))
             .await?
             .map_err(unavailable)?;
         let fingerprint = HEXUPPER.encode(digest(&SHA256, &der).as_ref());
@@ -95,14 +92,14 @@ impl api::certificates_server::Certificates for ControlThread {
 
         // A replacement that we have missed would otherwise count as this one.
         self.catch_up().await?;
-        let decided = self.change(move |node, now| {
-            let mut certificates = node.certificates_mut();
+        let decided = self.change(move |driver, now| {
+            let mut certificates = driver.certificates_mut();
             if request.replace {
                 certificates.replace_authority(days, now)?;
             } else {
                 certificates.extend_admin_days(days.unwrap_or_default(), now)?;
             }
-            Ok(node.certificates().authority_terms())
+            Ok(driver.certificates().authority_terms())
         });
         let terms = decided.await?;
 
@@ -122,7 +119,7 @@ impl ControlThread {
     /// Waits until `read` finds a certificate, or until none is likely to arrive soon.
     pub(super) async fn await_certificate<T: Send + 'static>(
         &self,
-        read: impl Fn(&Node, Instant) -> Result<T, CertificateError> + Clone + Send + 'static,
+        read: impl Fn(&Driver, Instant) -> Result<T, CertificateError> + Clone + Send + 'static,
     ) -> Result<Result<T, CertificateError>, Status> {
         let start = clock::now();
         let mut stalled: Option<Instant> = None;
@@ -130,7 +127,7 @@ impl ControlThread {
             let read = read.clone();
             let checked = self.run(move |driver| {
                 Ok((
-                    read(&driver.node, clock::now()),
+                    read(driver, clock::now()),
                     driver.snapshots.subscribe_certificates(),
                 ))
             });
@@ -159,11 +156,11 @@ impl ControlThread {
 }
 
 /// Accepts a label, a full name in the zone, or nothing for the name of this node.
-fn parse_name(text: &str, node: &Node) -> Result<Name, Status> {
+fn parse_name(text: &str, driver: &Driver) -> Result<Name, Status> {
     if text.is_empty() {
-        return Ok(node.claims().name.clone());
+        return Ok(driver.membership().claims().name.clone());
     }
-    let zone = node.certificates().certificate_zone();
+    let zone = driver.certificates().certificate_zone();
     match text.trim_end_matches('.').split_once('.') {
         None => text.parse().map_err(invalid),
         Some((label, rest)) if rest.eq_ignore_ascii_case(zone) => label.parse().map_err(invalid),

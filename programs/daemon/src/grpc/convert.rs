@@ -25,7 +25,7 @@ pub(super) fn parse_node(text: String) -> Result<String, Status> {
 
 /// A name in lower case and without the network's domain: `nas` for `NAS.home.internal`.
 pub(super) fn without_domain(host: &str, driver: &Driver) -> String {
-    let network = &driver.node.naming().zone().network;
+    let network = &driver.naming().zone().network;
     let domain = format!(".{}", driver.settings().dns.zone(network.as_str()));
 
     let host = host.to_ascii_lowercase();

@@ -45,7 +45,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
     async fn history(&self, call: Request<api::HistoryRequest>) -> Reply<api::HistoryReply> {
         let selector = call.into_inner().machine.map(parse_node).transpose()?;
         let samples = self.with_daemon(move |daemon, driver| {
-            let machine = selector.map(|selector| driver.node.presence().select_machine(&selector));
+            let machine = selector.map(|selector| driver.presence().select_machine(&selector));
             let machine = machine
                 .transpose()
                 .map_err(convert::status)?
@@ -62,7 +62,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
 
     async fn mesh(&self, _: Request<api::MeshRequest>) -> Reply<api::MeshReply> {
         self.survey().await?;
-        self.run(|driver| Ok(netcheck::mesh(&driver.node.status().mesh())))
+        self.run(|driver| Ok(netcheck::mesh(&driver.peering().mesh())))
             .await
             .map(Response::new)
     }
@@ -71,7 +71,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
         let reply = self.run(|driver| {
             let bootstrap = driver.settings().dht.bootstrap.as_deref();
             Ok(netcheck::netcheck(
-                &driver.node.status().netcheck(clock::now()),
+                &driver.peering().netcheck(clock::now()),
                 &driver.report().reachability,
                 bootstrap.unwrap_or_default(),
                 &driver.outside().access,
@@ -94,10 +94,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
                 self.wait(move |driver| viewers::start_ping(driver, &node, timeout))
                     .await?
             }
-            false => {
-                self.wait(move |driver| driver.pings.start(&mut driver.node, &node, timeout))
-                    .await?
-            }
+            false => self.wait(move |driver| driver.ping(&node, timeout)).await?,
         };
 
         let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
@@ -137,15 +134,14 @@ fn parse_ping(request: api::PingRequest) -> Result<(String, Duration), Status> {
 }
 
 fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
-    driver.node.users().must_be_active()?;
-    let Selected { node, name } = driver.node.select(selector)?;
+    driver.membership().must_be_active()?;
+    let Selected { node, name } = driver.membership().select(selector)?;
     // Every node that can be selected, except this one, is a peer.
     let why = driver
-        .node
-        .status()
+        .peering()
         .why(&node, clock::now())
         .ok_or(CommandError::Oneself(name))?;
-    let roles = driver.node.naming().roles_of(&node);
+    let roles = driver.naming().roles_of(&node);
     Ok(netcheck::why(&why, &roles, &driver.report().reachability))
 }
 

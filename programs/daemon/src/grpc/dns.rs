@@ -80,7 +80,7 @@ impl ControlThread {
         parse: impl FnOnce(&str) -> Result<Change, DnsError>,
     ) -> Result<api::DnsEntries, Status> {
         let zone = self.run(|driver| {
-            let network = &driver.node.naming().zone().network;
+            let network = &driver.naming().zone().network;
             Ok(driver.settings().dns.zone(network.as_str()))
         });
         let zone = zone.await?;
@@ -94,7 +94,7 @@ impl ControlThread {
             if let Some(seen) = seen {
                 to_check.must_have(&seen, driver)?;
             }
-            Ok(driver.node.access_mut().change_dns(change, clock::now())?)
+            Ok(driver.access_mut().change_dns(change, clock::now())?)
         });
         if is_removal {
             self.remove_once(description, changed).await?;

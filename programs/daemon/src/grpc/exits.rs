@@ -2,7 +2,7 @@
 
 use hopmesh::engine::{Driver, ExitSelection, Report, Split};
 use node::limits::EXITS_MAX;
-use node::{ExitChoice, ExitState, ExitView, Node, Selected};
+use node::{ExitChoice, ExitState, ExitView, Selected};
 use platform::clock;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
@@ -19,9 +19,9 @@ impl api::exits_server::Exits for ControlThread {
             driver
                 .change_offers(|host, node, directory| host.offer_exit(!withdraw, node, directory))
                 .map_err(status)?;
-            let own = driver.node.claims();
+            let own = driver.membership().claims();
             Ok(api::OfferExitReply {
-                needs_approval: !withdraw && !driver.node.naming().is_approved_exit(&own.node),
+                needs_approval: !withdraw && !driver.naming().is_approved_exit(&own.node),
                 node: own.name.to_string(),
             })
         });
@@ -34,7 +34,7 @@ impl api::exits_server::Exits for ControlThread {
         let requested = self.run(move |driver| {
             let before = driver.report().exit_choice;
             let is_forced = request.force;
-            let choice = parse_choice(request, &driver.node)?;
+            let choice = parse_choice(request, driver)?;
             let requested =
                 driver.with_host(|host, node, _| host.use_exit(choice, is_forced, done, node));
             requested.map(|()| before).map_err(status)
@@ -54,7 +54,7 @@ impl api::exits_server::Exits for ControlThread {
     }
 
     async fn list(&self, _: Request<api::ListExitsRequest>) -> Reply<api::ListExitsReply> {
-        self.run(|driver| Ok(exits(&driver.node, &driver.report())))
+        self.run(|driver| Ok(exits(driver, &driver.report())))
             .await
             .map(Response::new)
     }
@@ -65,7 +65,7 @@ impl api::exits_server::Exits for ControlThread {
     ) -> Reply<api::RequireExitApprovalReply> {
         let api::RequireExitApprovalRequest { is_required } = call.into_inner();
         let () = self
-            .change(move |node, now| node.naming_mut().require_exit_approval(is_required, now))
+            .change(move |driver, now| driver.naming_mut().require_exit_approval(is_required, now))
             .await?;
         let unapproved = self.run(|driver| Ok(unapproved(driver))).await?;
         Ok(Response::new(api::RequireExitApprovalReply {
@@ -81,9 +81,9 @@ impl api::exits_server::Exits for ControlThread {
         let api::ApproveExitRequest { node, reject } = call.into_inner();
         let exit = parse_node(node)?;
         let (Selected { name, node }, requires_approval) = self
-            .change(move |node, now| {
-                let exit = node.naming_mut().approve_exit(&exit, !reject, now)?;
-                Ok((exit, node.naming().requires_exit_approval()))
+            .change(move |driver, now| {
+                let exit = driver.naming_mut().approve_exit(&exit, !reject, now)?;
+                Ok((exit, driver.naming().requires_exit_approval()))
             })
             .await?;
         Ok(Response::new(api::ApproveExitReply {
@@ -98,7 +98,7 @@ impl api::exits_server::Exits for ControlThread {
 /// The choice in a request; `None` for no exit.
 fn parse_choice(
     request: api::SelectExitRequest,
-    node: &Node,
+    driver: &Driver,
 ) -> Result<Option<ExitSelection>, Status> {
     let split = Split::parse(&request.only, &request.except).map_err(status)?;
     let named = request.node.into_iter().chain(request.fallbacks).collect();
@@ -109,7 +109,8 @@ fn parse_choice(
         (true, true) | (false, false) => {}
     }
 
-    let select = |selector: &String| Ok(node.naming().select_exit(selector).map_err(status)?.node);
+    let select =
+        |selector: &String| Ok(driver.naming().select_exit(selector).map_err(status)?.node);
     let exits = selectors
         .iter()
         .map(select)
@@ -121,7 +122,7 @@ fn parse_choice(
 fn selection(driver: &Driver) -> api::SelectExitReply {
     let api::ListExitsReply {
         exits, allow_lan, ..
-    } = exits(&driver.node, &driver.report());
+    } = exits(driver, &driver.report());
     let standbys = exits
         .iter()
         .filter(|it| it.is_standby)
@@ -130,7 +131,7 @@ fn selection(driver: &Driver) -> api::SelectExitReply {
     let Some(exit) = exits.into_iter().find(|it| it.is_selected) else {
         return api::SelectExitReply::default();
     };
-    let problem = driver.node.naming().exit_obstacle(clock::now());
+    let problem = driver.naming().exit_obstacle(clock::now());
     api::SelectExitReply {
         node: exit.node,
         id: exit.id,
@@ -146,7 +147,7 @@ fn selection(driver: &Driver) -> api::SelectExitReply {
 
 /// The names of the exits that lack approval, including this machine.
 fn unapproved(driver: &Driver) -> Vec<String> {
-    let (naming, own) = (driver.node.naming(), driver.node.claims());
+    let (naming, own) = (driver.naming(), driver.membership().claims());
     let others = naming.exits().into_iter();
     let others = others.filter(|exit| exit.state == ExitState::NotApproved);
     let is_unapproved = driver.report().is_exit && !naming.is_approved_exit(&own.node);
@@ -157,11 +158,11 @@ fn unapproved(driver: &Driver) -> Vec<String> {
 }
 
 /// The exits of the network, and this machine's use of them.
-pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
+pub(super) fn exits(driver: &Driver, report: &Report) -> api::ListExitsReply {
     let choice = report.exit_choice.as_ref();
     let split = choice.map(|choice| &choice.split);
     api::ListExitsReply {
-        exits: node
+        exits: driver
             .naming()
             .exits()
             .iter()
@@ -169,8 +170,11 @@ pub(super) fn exits(node: &Node, report: &Report) -> api::ListExitsReply {
             .collect(),
         allow_lan: choice.is_some_and(|choice| choice.allow_lan),
         is_exit: report.is_exit,
-        requires_approval: node.naming().requires_exit_approval(),
-        needs_approval: report.is_exit && !node.naming().is_approved_exit(&node.claims().node),
+        requires_approval: driver.naming().requires_exit_approval(),
+        needs_approval: report.is_exit
+            && !driver
+                .naming()
+                .is_approved_exit(&driver.membership().claims().node),
         is_automatic: choice.is_some_and(|choice| choice.exits() == ExitChoice::Fastest),
     }
 }

@@ -73,7 +73,7 @@ impl api::guests_server::Guests for ControlThread {
         let endpoint = parse_endpoint(request.endpoint)?;
 
         let plan = self.run(move |driver| {
-            let users = driver.node.users();
+            let users = driver.users();
             users
                 .plan_guest(guest.key, host.as_deref(), user)
                 .map_err(status)
@@ -92,7 +92,7 @@ impl api::guests_server::Guests for ControlThread {
         } else {
             if let Some((user, id)) = self.claim_by_request(claim).await? {
                 let claimed =
-                    self.change(move |node, now| node.users_mut().claim_guest(&user, id, now));
+                    self.change(move |driver, now| driver.users_mut().claim_guest(&user, id, now));
                 claimed.await?;
             }
             self.add_elsewhere(plan.guest, guest.name, endpoint, full_tunnel)
@@ -113,7 +113,7 @@ impl api::guests_server::Guests for ControlThread {
     async fn remove(&self, call: Request<api::RemoveGuestRequest>) -> Reply<api::RemoveGuestReply> {
         let selector = parse_node(call.into_inner().name)?;
         let guest = self.run(
-            move |driver| match driver.node.naming().select_guest(&selector) {
+            move |driver| match driver.membership().select_guest(&selector) {
                 Ok(guest) => Ok(Ok(guest)),
                 Err(_) if is_removed_guest(driver, &selector) => Ok(Err(selector)),
                 Err(error) => Err(status(error)),
@@ -132,8 +132,13 @@ impl api::guests_server::Guests for ControlThread {
 
         // Unlike a revocation, this lets the host add the same key again.
         let name = guest.name.clone();
-        if guest.host == self.run(|driver| Ok(driver.node.claims().node)).await? {
-            let removed = self.change(move |node, now| node.naming_mut().remove_guest(&name, now));
+        if guest.host
+            == self
+                .run(|driver| Ok(driver.membership().claims().node))
+                .await?
+        {
+            let removed =
+                self.change(move |driver, now| driver.naming_mut().remove_guest(&name, now));
             self.remove_once(format!("guest {}", guest.name), removed)
                 .await?;
             return Ok(Response::new(api::RemoveGuestReply {
@@ -214,14 +219,14 @@ impl NewGuests {
     pub(crate) fn review(&mut self, driver: &mut Driver) {
         for new in std::mem::take(&mut self.0) {
             let now = clock::now();
-            let hosted = driver.node.naming().hosted_guests();
+            let hosted = driver.naming().hosted_guests();
             match hosted.values().find(|guest| guest.name == new.name) {
                 Some(guest) if guest.v4.is_some() => {
                     drop(new.reply.send(Ok(added(driver, guest, new.full_tunnel))))
                 }
                 Some(_) if now < new.until => self.0.push(new),
                 Some(_) | None => {
-                    let _was_there = driver.node.naming_mut().remove_guest(&new.name, now);
+                    let _was_there = driver.naming_mut().remove_guest(&new.name, now);
                     let message = "no admin has assigned an IPv4 address to the guest: start an \
                         admin's machine (`hopmesh status` there shows the role), then add the \
                         guest again. If one is running, the address range may be full: remove \
@@ -241,7 +246,7 @@ fn add(
     full_tunnel: bool,
 ) -> Result<(), Status> {
     check_tunnel(driver, full_tunnel)?;
-    let hosted = driver.node.naming().hosted_guests();
+    let hosted = driver.naming().hosted_guests();
     let exists = hosted.values().any(|it| {
         let has_address = |wanted| it.v4.map(IpAddr::V4) == Some(wanted);
         it.name == request.name && it.key == request.key && request.address.is_none_or(has_address)
@@ -251,14 +256,11 @@ fn add(
     let mut is_added = false;
     let added = driver.transact(|driver| {
         if let Some((user, id)) = claim {
-            driver
-                .node
-                .users_mut()
-                .claim_guest(&user, id, clock::now())?;
+            driver.users_mut().claim_guest(&user, id, clock::now())?;
         }
         if !exists {
             driver.must_have_room(StateFile::Guests)?;
-            driver.node.naming_mut().add_guest(request, clock::now())?;
+            driver.naming_mut().add_guest(request, clock::now())?;
             is_added = true;
         }
         Ok(())
@@ -266,7 +268,7 @@ fn add(
 
     // The ledger has refused the claim.
     if added.is_err() && is_added {
-        let _is_there = driver.node.naming_mut().remove_guest(&name, clock::now());
+        let _is_there = driver.naming_mut().remove_guest(&name, clock::now());
     }
     added.map_err(status)
 }
@@ -283,8 +285,8 @@ fn check_tunnel(driver: &Driver, full_tunnel: bool) -> Result<(), Status> {
 
 /// The guests of all nodes, with the tunnel state of our own.
 pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
-    let hosted = driver.node.naming().hosted_guests();
-    let own = driver.node.naming().zone().own;
+    let hosted = driver.naming().hosted_guests();
+    let own = driver.naming().zone().own;
     let view = |guest: ZoneGuest| {
         let at = hosted
             .iter()
@@ -309,7 +311,7 @@ pub(crate) fn guests(driver: &Driver) -> Vec<api::Guest> {
         }
     };
 
-    let guests = driver.node.naming().guests();
+    let guests = driver.naming().guests();
     guests.into_iter().map(view).collect()
 }
 
@@ -326,7 +328,7 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
     api::AddGuestReply {
         guest: Some(api::Guest {
             name: guest.name.to_string(),
-            host: driver.node.claims().name.to_string(),
+            host: driver.membership().claims().name.to_string(),
             addresses: texts(addresses),
             public_key: guest.key.0.to_vec(),
             is_local: true,
@@ -342,7 +344,7 @@ fn added(driver: &Driver, guest: &HostedGuest, full_tunnel: bool) -> api::AddGue
 }
 
 pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
-    let own = driver.node.claims();
+    let own = driver.membership().claims();
     let names = driver.report().dns;
     let answered = names.as_ref().map_or(&[][..], |names| &names.listen);
 
@@ -358,7 +360,7 @@ pub(crate) fn guest_network(driver: &Driver) -> GuestNetwork {
     // The guest reaches the same subnets as this machine, through this machine.
     let reached =
         |view: &RouteView| matches!(view.state, RouteState::Active(_) | RouteState::Serving);
-    let routes = driver.node.naming().routes();
+    let routes = driver.naming().routes();
     let subnets = routes
         .into_iter()
         .filter(reached)

@@ -3,7 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use hopmesh::engine::Callers;
-use node::{Node, WhoIs};
+use hopmesh::engine::Driver;
+use node::WhoIs;
 use tonic::{Request, Response, Status};
 use wire::NodeId;
 use wire::service::Protocol;
@@ -18,18 +19,14 @@ impl api::identity_server::Identity for ControlThread {
     async fn who_is(&self, call: Request<api::WhoIsRequest>) -> Reply<api::WhoIsReply> {
         let request = call.into_inner();
         let address = parse_address(&request.address)?;
-        let looked_up = self.run(move |driver| {
-            Ok((
-                who_is(&driver.node, address),
-                driver.services.proxy().callers(),
-            ))
-        });
+        let looked_up = self
+            .run(move |driver| Ok((who_is(driver, address), driver.services.proxy().callers())));
         let (machine, callers) = looked_up.await?;
         if machine.is_ok() || request.port == 0 {
             return machine.map(Response::new);
         }
         let caller = proxied_caller(&callers, address, &request).await?;
-        self.run(move |driver| who_is(&driver.node, caller))
+        self.run(move |driver| who_is(driver, caller))
             .await
             .map(Response::new)
     }
@@ -64,19 +61,21 @@ async fn proxied_caller(
     }
 }
 
-fn who_is(node: &Node, address: IpAddr) -> Result<api::WhoIsReply, Status> {
-    let found = node.naming().who_is(address).ok_or_else(|| {
-        if let Err(blocked @ node::CommandError::Suspended(_)) = node.select(&address.to_string()) {
+fn who_is(driver: &Driver, address: IpAddr) -> Result<api::WhoIsReply, Status> {
+    let found = driver.naming().who_is(address).ok_or_else(|| {
+        if let Err(blocked @ node::CommandError::Suspended(_)) =
+            driver.membership().select(&address.to_string())
+        {
             return Status::not_found(blocked.to_string());
         }
-        let [v4, v6] = node.claims().network_prefixes();
+        let [v4, v6] = driver.membership().claims().network_prefixes();
         let message = format!(
             "no machine of this network has the address {address}: mesh addresses are in {v4} \
                  and {v6}, and `hopmesh peers --wide` lists them"
         );
         Status::not_found(message)
     })?;
-    Ok(reply(found, node.claims().node))
+    Ok(reply(found, driver.membership().claims().node))
 }
 
 /// The machine, as a message of the API. `own` is this node.

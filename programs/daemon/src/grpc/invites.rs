@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use node::{CommandError, Granted, InviteRequest, InviteState, InviteView, Node, PeerState};
+use hopmesh::engine::Driver;
+use node::{CommandError, Granted, InviteRequest, InviteState, InviteView, PeerState};
 use platform::clock;
 use tonic::Status;
 use wire::invite::InviteRole;
@@ -23,7 +24,7 @@ impl ControlThread {
     ) -> Result<(Invite, Option<Name>), Status> {
         let to_check = terms.clone();
         let prepared = self.run(move |driver| {
-            let users = driver.node.users();
+            let users = driver.users();
             let request = users.request_for_invite(&to_check).map_err(status)?;
             Ok((request, users.own()))
         });
@@ -46,14 +47,14 @@ impl ControlThread {
     ) -> Result<api::CancelInviteReply, Status> {
         let to_check = prefix.clone();
         let prepared = self.run(move |driver| {
-            let users = driver.node.users();
+            let users = driver.users();
             users
                 .request_for_cancellation(&to_check, clock::now())
                 .map_err(status)
         });
         let Some((request, invite)) = prepared.await? else {
             return self
-                .change(move |node, now| cancel(node, &prefix, now))
+                .change(move |driver, now| cancel(driver, &prefix, now))
                 .await;
         };
 
@@ -66,8 +67,9 @@ impl ControlThread {
 }
 
 /// The open invites, or `all` that the node remembers.
-pub(super) fn list(node: &Node, all: bool, now: Instant) -> api::ListInvitesReply {
-    let views = node
+pub(super) fn list(driver: &Driver, all: bool, now: Instant) -> api::ListInvitesReply {
+    let views = driver
+        .membership()
         .invites(now)
         .into_iter()
         .filter(|view| all || view.state.may_admit());
@@ -77,12 +79,12 @@ pub(super) fn list(node: &Node, all: bool, now: Instant) -> api::ListInvitesRepl
 }
 
 fn cancel(
-    node: &mut Node,
+    driver: &mut Driver,
     prefix: &str,
     now: Instant,
 ) -> Result<api::CancelInviteReply, CommandError> {
-    let invite = Some(summary(node.cancel_invite(prefix, now)?));
-    let peers = node.status().view(now).peers;
+    let invite = Some(summary(driver.membership_mut().cancel_invite(prefix, now)?));
+    let peers = driver.status(now).peers;
     let has = |state| peers.iter().any(|peer| peer.state == state);
     let has_others = peers.iter().any(|peer| peer.state != PeerState::Revoked);
 

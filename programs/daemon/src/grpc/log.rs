@@ -15,9 +15,9 @@ impl api::log_server::Log for ControlThread {
         request.machine = request.machine.map(parse_node).transpose()?;
         let machine = request.machine.clone();
         let snapshot = self.run(move |driver| {
-            let member = machine.and_then(|machine| driver.node.select(&machine).ok());
+            let member = machine.and_then(|machine| driver.membership().select(&machine).ok());
             Ok((
-                driver.node.log().map_err(status)?,
+                driver.membership().log().map_err(status)?,
                 member.map(|member| member.node),
             ))
         });

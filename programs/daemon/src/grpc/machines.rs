@@ -1,6 +1,7 @@
 //! Lists all nodes and guests, and changes the roles of nodes.
 
-use node::{Action, CommandError, MachineDetails, MachineView, Node, RoleChange};
+use hopmesh::engine::Driver;
+use node::{Action, CommandError, MachineDetails, MachineView, RoleChange};
 use platform::clock;
 use tonic::{Request, Response, Status};
 
@@ -20,7 +21,7 @@ impl api::machines_server::Machines for ControlThread {
 
         let machines = self.run(move |driver| {
             driver.report_guest_sessions();
-            list(&driver.node, selector.as_deref())
+            list(driver, selector.as_deref())
         });
         Ok(Response::new(api::ListMachinesReply {
             machines: machines.await?,
@@ -29,7 +30,7 @@ impl api::machines_server::Machines for ControlThread {
 
     async fn promote(&self, call: Request<api::PromoteRequest>) -> Reply<api::RoleReply> {
         let machine = parse_node(call.into_inner().node)?;
-        self.change(move |node, now| node.promote(&machine, now))
+        self.change(move |driver, now| driver.membership_mut().promote(&machine, now))
             .await
             .map(role_reply)
             .map(Response::new)
@@ -39,13 +40,13 @@ impl api::machines_server::Machines for ControlThread {
         let machine = parse_node(call.into_inner().node)?;
         // Without the key, the command fails anyway.
         if self
-            .run(|driver| Ok(driver.node.can_use_root_key()))
+            .run(|driver| Ok(driver.membership().can_use_root_key()))
             .await?
         {
             self.catch_up().await?;
         }
 
-        self.change(move |node, now| node.demote(&machine, now))
+        self.change(move |driver, now| driver.membership_mut().demote(&machine, now))
             .await
             .map(role_reply)
             .map(Response::new)
@@ -54,10 +55,10 @@ impl api::machines_server::Machines for ControlThread {
     async fn actions(&self, call: Request<api::ActionsRequest>) -> Reply<api::ActionsReply> {
         let selector = call.into_inner().machine.map(parse_node).transpose()?;
         let checked = self.run(move |driver| {
-            let (node, now) = (&driver.node, clock::now());
+            let now = clock::now();
             match selector {
-                Some(selector) => node.actions_on(&selector, now).map_err(status),
-                None => Ok(node.actions(now)),
+                Some(selector) => driver.actions_on(&selector, now).map_err(status),
+                None => Ok(driver.actions(now)),
             }
         });
 
@@ -74,15 +75,15 @@ impl api::machines_server::Machines for ControlThread {
     }
 }
 
-fn list(node: &Node, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
-    let (presence, now) = (node.presence(), clock::now());
+fn list(driver: &Driver, selector: Option<&str>) -> Result<Vec<api::Machine>, Status> {
+    let (presence, now) = (driver.presence(), clock::now());
     let views = match selector {
         Some(selector) => Vec::from_iter(presence.machine(selector, now).map_err(status)?),
         None => presence.machines(now),
     };
     Ok(views
         .into_iter()
-        .map(|view| machine(view, node.claims().node))
+        .map(|view| machine(view, driver.membership().claims().node))
         .collect())
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use hopmesh::engine::{Driver, Effect, Rotated};
 use node::state::StateFile;
-use node::{AdmissionView, CommandError, InviteRequest, Node, Selected};
+use node::{AdmissionView, CommandError, InviteRequest, Selected};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::invite::InviteRole;
@@ -40,7 +40,7 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::ListInvitesRequest>,
     ) -> Reply<api::ListInvitesReply> {
         let all = call.into_inner().all;
-        self.run(move |driver| Ok(invites::list(&driver.node, all, clock::now())))
+        self.run(move |driver| Ok(invites::list(driver, all, clock::now())))
             .await
             .map(Response::new)
     }
@@ -58,10 +58,13 @@ impl api::membership_server::Membership for ControlThread {
         call: Request<api::ProvisionalAdmissionRequest>,
     ) -> Reply<api::ProvisionalAdmissionReply> {
         let wanted = call.into_inner().is_allowed;
-        self.set(wanted, Node::allow_provisional).await?;
+        self.set(wanted, |driver, is_allowed, now| {
+            driver.access_mut().allow_provisional(is_allowed, now)
+        })
+        .await?;
 
         let is_allowed = self
-            .run(|driver| driver.node.allows_provisional().map_err(status))
+            .run(|driver| driver.membership().allows_provisional().map_err(status))
             .await?;
         Ok(Response::new(api::ProvisionalAdmissionReply {
             is_allowed,
@@ -71,16 +74,15 @@ impl api::membership_server::Membership for ControlThread {
 
     async fn broadcast(&self, call: Request<api::BroadcastRequest>) -> Reply<api::BroadcastReply> {
         let switch =
-            |node: &mut Node, is_on, now| node.broadcast_mut().switch_broadcast(is_on, now);
+            |driver: &mut Driver, is_on, now| driver.access_mut().switch_broadcast(is_on, now);
         self.set(call.into_inner().is_on, switch).await?;
 
         let reply = self.run(move |driver| {
-            let node = &driver.node;
-            let is_on = node.broadcast().is_broadcast_on();
+            let is_on = driver.access().is_broadcast_on();
             Ok(api::BroadcastReply {
                 is_on,
-                takes_part: node.broadcast().takes_part_in_broadcast(),
-                is_partial: node.broadcast().is_broadcast_partial(),
+                takes_part: driver.access().takes_part_in_broadcast(),
+                is_partial: driver.access().is_broadcast_partial(),
                 ..<_>::default()
             })
         });
@@ -121,7 +123,7 @@ impl api::membership_server::Membership for ControlThread {
         let machine = parse_node(node)?;
         let address = parse_address(&address)?;
         let Selected { name, node } = self
-            .change(move |node, now| node.assign(&machine, address, now))
+            .change(move |driver, now| driver.membership_mut().assign(&machine, address, now))
             .await?;
         let address = address.to_string();
         Ok(Response::new(api::AssignReply {
@@ -138,7 +140,7 @@ impl api::membership_server::Membership for ControlThread {
         let names = parse_names(&services)?;
         let services = texts(&names);
         let Selected { name, node } = self
-            .change(move |node, now| node.delegate(&machine, names, now))
+            .change(move |driver, now| driver.membership_mut().delegate(&machine, names, now))
             .await?;
         Ok(Response::new(api::DelegateReply {
             node: name.to_string(),
@@ -184,7 +186,8 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::ApproveEntryReply> {
         let entry = parse_entry(&call.into_inner().entry)?;
         let description = format!("void {entry}");
-        let approved = self.change(move |node, now| node.approve_entry(&entry, now));
+        let approved =
+            self.change(move |driver, now| driver.membership_mut().approve_entry(&entry, now));
         let approved = self.remove_once(description, approved).await?;
         let count = approved.unwrap_or_default();
         Ok(Response::new(api::ApproveEntryReply {
@@ -196,7 +199,8 @@ impl api::membership_server::Membership for ControlThread {
     async fn dismiss(&self, call: Request<api::DismissRequest>) -> Reply<api::DismissReply> {
         let entries = parse_dismissal(call.get_ref())?;
         let description = format!("setback {}", entries.join(" "));
-        let dismissed = self.change(move |node, now| node.dismiss(&entries, now));
+        let dismissed =
+            self.change(move |driver, now| driver.membership_mut().dismiss(&entries, now));
         let dismissal = self.remove_once(description, dismissed).await?;
 
         // A hold ends without an entry.
@@ -211,15 +215,16 @@ impl api::membership_server::Membership for ControlThread {
     async fn admission(&self, call: Request<api::AdmissionRequest>) -> Reply<api::AdmissionReply> {
         let api::AdmissionRequest { is_open, limit } = call.into_inner();
         let wanted = (is_open.is_some() || limit.is_some()).then_some((is_open, limit));
-        let admit =
-            |node: &mut Node, (is_open, limit), now| node.set_admission(is_open, limit, now);
+        let admit = |driver: &mut Driver, (is_open, limit), now| {
+            driver.access_mut().set_admission(is_open, limit, now)
+        };
         self.set(wanted, admit).await?;
 
         let reply = self.run(move |driver| {
-            let link = driver.node.link(clock::now()).map_err(status)?;
+            let link = driver.membership_mut().link(clock::now()).map_err(status)?;
             Ok(api::AdmissionReply {
                 link: link.to_string(),
-                admission: admission_state(&driver.node),
+                admission: admission_state(driver),
                 ..<_>::default()
             })
         });
@@ -232,7 +237,7 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::CreateRecoveryKeyReply> {
         let holders = parse_holders(&call.into_inner().holders)?;
         let keys = self
-            .change_root_key(move |node, now| node.recovery_keys(holders, now))
+            .change_root_key(move |driver, now| driver.membership_mut().recovery_keys(holders, now))
             .await?;
         let key = |key: &RecoveryKey| api::RecoveryKey {
             line: key.to_line().to_string(),
@@ -249,8 +254,11 @@ impl api::membership_server::Membership for ControlThread {
     ) -> Reply<api::UseRecoveryKeyReply> {
         let keys = parse_keys(call.into_inner().lines)?;
         let (warnings, own) = self
-            .change_root_key(move |node, now| {
-                Ok((node.recovery_warnings(), node.recover(&keys, now)?))
+            .change_root_key(move |driver, now| {
+                Ok((
+                    driver.peering().recovery_warnings(),
+                    driver.membership_mut().recover(&keys, now)?,
+                ))
             })
             .await?;
         tracing::info!("this machine now holds the network's root key");
@@ -267,7 +275,8 @@ impl api::membership_server::Membership for ControlThread {
         _: Request<api::RenewIntermediatesRequest>,
     ) -> Reply<api::RenewIntermediatesReply> {
         // A stored key renews them by itself, and a lent one after every change.
-        self.change(|node, _| node.must_have_root_key()).await?;
+        self.change(|driver, _| driver.membership().must_have_root_key())
+            .await?;
         Ok(Response::new(api::RenewIntermediatesReply {}))
     }
 
@@ -275,9 +284,13 @@ impl api::membership_server::Membership for ControlThread {
         &self,
         _: Request<api::EraseRootKeyRequest>,
     ) -> Reply<api::EraseRootKeyReply> {
-        let erased = self.change_root_key(|node, now| match node.erase_root_key(now) {
-            Err(CommandError::NoRootKeyStored) if node.has_erased_root_key() => Ok(false),
-            erased => erased.map(|()| true),
+        let erased = self.change_root_key(|driver, now| {
+            match driver.certificates_mut().erase_root_key(now) {
+                Err(CommandError::NoRootKeyStored) if driver.membership().has_erased_root_key() => {
+                    Ok(false)
+                }
+                erased => erased.map(|()| true),
+            }
         });
         if erased.await? {
             tracing::info!("erased the network's root key from this machine");
@@ -301,7 +314,7 @@ impl api::membership_server::Membership for ControlThread {
         }
 
         let has_root_key = self
-            .run(|driver| Ok(driver.node.status().view(clock::now()).has_root_key))
+            .run(|driver| Ok(driver.status(clock::now()).has_root_key))
             .await?;
         let rotated = |id: wire::NodeId, has_root_key| api::RotateKeyReply {
             id: id.to_string(),
@@ -325,8 +338,10 @@ impl ControlThread {
     async fn approve_all(&self, machines: Vec<String>) -> Result<Vec<api::ApproveReply>, Status> {
         let machines = machines.into_iter().map(parse_node);
         let machines = machines.collect::<Result<Vec<_>, _>>()?;
-        let approved = self.change(move |node, now| {
-            let approved = machines.iter().map(|machine| node.approve(machine, now));
+        let approved = self.change(move |driver, now| {
+            let approved = machines
+                .iter()
+                .map(|machine| driver.membership_mut().approve(machine, now));
             approved.collect::<Result<Vec<_>, _>>()
         });
 
@@ -342,7 +357,7 @@ impl ControlThread {
     /// Like [`ControlThread::change`], for a command that also changes the file with the root key.
     async fn change_root_key<T: Send + 'static>(
         &self,
-        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError> + Send + 'static,
+        command: impl FnOnce(&mut Driver, Instant) -> Result<T, CommandError> + Send + 'static,
     ) -> Result<T, Status> {
         let checked = self.run(|driver| driver.must_have_room(StateFile::Network).map_err(status));
         checked.await?;
@@ -370,7 +385,7 @@ impl ControlThread {
     ) -> Result<Option<api::RenameReply>, Status> {
         let node = name.to_string();
         let prepared = self.run(move |driver| {
-            let users = driver.node.users();
+            let users = driver.users();
             users.request_for_rename(&machine, name).map_err(status)
         });
         let Some((request, former_name)) = prepared.await? else {
@@ -395,12 +410,12 @@ impl ControlThread {
     async fn set<T: Send + 'static>(
         &self,
         wanted: Option<T>,
-        command: impl FnOnce(&mut Node, T, Instant) -> Result<(), CommandError> + Send + 'static,
+        command: impl FnOnce(&mut Driver, T, Instant) -> Result<(), CommandError> + Send + 'static,
     ) -> Result<(), Status> {
         let Some(value) = wanted else {
             return Ok(());
         };
-        self.change(|node, now| command(node, value, now)).await
+        self.change(|driver, now| command(driver, value, now)).await
     }
 }
 
@@ -410,7 +425,7 @@ pub(super) fn invite_reply(
     user: Option<&Name>,
 ) -> api::InviteReply {
     // A user's invite has the addresses of the admin, whose verdict is unknown here.
-    let is_ours = invite.issuer == driver.node.claims().node;
+    let is_ours = invite.issuer == driver.membership().claims().node;
     api::InviteReply {
         invite: invite.to_string(),
         expires_unix: invite.expires_s,
@@ -524,13 +539,13 @@ fn parse_holders(texts: &[String]) -> Result<Option<[Name; SHARES]>, Status> {
         .ok_or_else(|| invalid("shares need three different holders, such as anna,ben,cleo"))
 }
 
-pub(super) fn admission_state(node: &Node) -> Option<api::AdmissionState> {
+pub(super) fn admission_state(driver: &Driver) -> Option<api::AdmissionState> {
     let AdmissionView {
         is_open,
         limit,
         places,
         places_taken,
-    } = node.admission().ok()?;
+    } = driver.membership().admission().ok()?;
     Some(api::AdmissionState {
         is_open,
         limit,
@@ -559,15 +574,18 @@ impl Renaming {
         name: Name,
         reply: ReplySender<api::RenameReply>,
     ) {
-        if let Some(guest) = machine.filter(|machine| driver.node.naming().is_guest(machine)) {
+        if let Some(guest) = machine.filter(|machine| driver.membership().is_guest(machine)) {
             let _gone = reply.send(rename_guest(driver, guest, name));
             return;
         }
 
-        let renamed =
-            driver.transact(|it| Ok(it.node.rename(machine, name.clone(), clock::now())?));
+        let renamed = driver.transact(|it| {
+            Ok(it
+                .membership_mut()
+                .rename(machine, name.clone(), clock::now())?)
+        });
         let answer = match renamed {
-            Ok(selected) if driver.node.wants_name() => {
+            Ok(selected) if driver.membership().wants_name() => {
                 driver.note_effect(Effect::Changed);
                 if let Some(earlier) = self.0.replace(Waiting {
                     selected,
@@ -588,16 +606,16 @@ impl Renaming {
 
     /// Answers the waiting call when this machine has its new name, or when no admin has assigned
     /// it in time.
-    pub(crate) fn review(&mut self, node: &Node) {
+    pub(crate) fn review(&mut self, driver: &Driver) {
         let Some(Waiting {
             selected,
             name,
             reply,
-        }) = self.0.take_if(|_| !node.wants_name())
+        }) = self.0.take_if(|_| !driver.membership().wants_name())
         else {
             return;
         };
-        let answer = if *node.name() == name {
+        let answer = if *driver.membership().name() == name {
             Ok(renamed_to(&selected, &name))
         } else {
             let message = "an admin must sign the new name, but none has answered: start an \
@@ -613,7 +631,7 @@ fn rename_guest(driver: &mut Driver, guest: &str, name: Name) -> Result<api::Ren
     let node = name.to_string();
     let renamed = driver.transact(|driver| {
         driver.must_have_room(StateFile::Guests)?;
-        let mut naming = driver.node.naming_mut();
+        let mut naming = driver.naming_mut();
         Ok(naming.rename_guest(guest, name, clock::now())?)
     });
     let former_name = renamed.map_err(status)?.to_string();

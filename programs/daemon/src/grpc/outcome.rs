@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use hopmesh::engine::Driver;
 use hopmesh::engine::Effect;
 use hyper::header::HeaderValue;
-use node::Node;
 use tonic::{Code, Status};
 
 use crate::control::GrpcFuture;
@@ -48,10 +48,10 @@ impl ControlThread {
     pub(super) async fn must_have_existed(
         &self,
         description: String,
-        exists: impl FnOnce(&Node) -> bool + Send + 'static,
+        exists: impl FnOnce(&Driver) -> bool + Send + 'static,
     ) -> Result<(), Status> {
         let checked = self.run(move |driver| {
-            if exists(&driver.node) {
+            if exists(driver) {
                 driver.note_completed(description);
             } else if !driver.has_completed(&description) {
                 return Err(Status::not_found(format!("there is no {description}")));

@@ -10,6 +10,7 @@ mod grants;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use hopmesh::engine::Driver;
 use node::limits::REGO_PAIRS_MAX;
 use node::{CommandError, MachinePolicy, PolicyView, RegoRequest, add_service};
 use platform::clock;
@@ -70,10 +71,10 @@ impl api::policy_server::Policy for ControlThread {
             .filter(|count| *count > 0)
             .unwrap_or(LOG_LENGTH);
         let snapshot = self.run(move |driver| {
-            let history = driver.node.access().policy().history.clone();
+            let history = driver.access().policy().history.clone();
             let latest = history.versions().into_iter().take(count);
             let authors: Vec<Name> = latest
-                .map(|version| driver.node.name_of_node(&version.author))
+                .map(|version| driver.membership().name_of(&version.author))
                 .collect();
             Ok((history, authors))
         });
@@ -96,7 +97,7 @@ impl api::policy_server::Policy for ControlThread {
     ) -> Reply<api::PolicyMachinesReply> {
         self.survey().await?;
         let read = self.run(|driver| {
-            let access = driver.node.access();
+            let access = driver.access();
             let void = Vec::from_iter(access.policy().void.iter().map(|version| version.id));
             Ok((
                 access.policy().history.heads(),
@@ -170,8 +171,7 @@ impl api::policy_server::Policy for ControlThread {
         let is_set = files.contains_key(RULES);
         let explanation = compute(move || table.explain(&table.decisive(&questions))).await?;
         let reply = reply(explanation, is_set);
-        let filtered =
-            self.run(move |driver| Ok(with_inbound_filter(reply, &driver.node, &to, ports)));
+        let filtered = self.run(move |driver| Ok(with_inbound_filter(reply, driver, &to, ports)));
         filtered.await.map(Response::new)
     }
 
@@ -186,8 +186,8 @@ impl api::policy_server::Policy for ControlThread {
     async fn watch(&self, _: Request<api::WatchPolicyRequest>) -> Reply<Self::WatchStream> {
         let tables = self
             .run(|driver| {
-                driver.node.access_mut().keep_policy_table();
-                Ok(driver.snapshots.subscribe_grants(&driver.node))
+                driver.access_mut().keep_policy_table();
+                Ok(driver.subscribe_grants())
             })
             .await?;
         Ok(Response::new(grants::changes(tables)))
@@ -200,7 +200,7 @@ impl api::policy_server::Policy for ControlThread {
 
         let names = tags.clone();
         let name = self
-            .change(move |node, now| node.access_mut().tag(&machine, names, now))
+            .change(move |driver, now| driver.access_mut().tag(&machine, names, now))
             .await?;
         Ok(Response::new(tag_reply(name, &tags)))
     }
@@ -218,17 +218,17 @@ impl api::policy_server::Policy for ControlThread {
 
         for tag in remove.clone() {
             let description = format!("tag {tag}");
-            let exists = move |node: &node::Node| {
-                let machines = node.access().inventory().machines;
+            let exists = move |driver: &Driver| {
+                let machines = driver.access().inventory().machines;
                 machines.iter().any(|machine| machine.tags.contains(&tag))
             };
             self.must_have_existed(description, exists).await?;
         }
 
         // The reply is about `machine`, which comes last.
-        let changed = self.change(move |node, now| {
+        let changed = self.change(move |driver, now| {
             machines.iter().try_fold(<_>::default(), |_, machine| {
-                node.access_mut().change_tags(machine, &add, &remove, now)
+                driver.access_mut().change_tags(machine, &add, &remove, now)
             })
         });
         let (name, tags) = changed.await?;
@@ -238,12 +238,12 @@ impl api::policy_server::Policy for ControlThread {
 
 impl ControlThread {
     async fn policy(&self) -> Result<PolicyView, Status> {
-        self.run(|driver| Ok(driver.node.access().policy().clone()))
+        self.run(|driver| Ok(driver.access().policy().clone()))
             .await
     }
 
     async fn prospects(&self) -> Result<Prospects, Status> {
-        self.run(|driver| Ok(driver.node.access().prospects(clock::now())))
+        self.run(|driver| Ok(driver.access().prospects(clock::now())))
             .await
     }
 
@@ -266,12 +266,7 @@ impl ControlThread {
     /// looked up.
     async fn inventory(&self, services: BTreeSet<Name>) -> Result<Inventory, Status> {
         let (mut inventory, zone) = self
-            .run(|driver| {
-                Ok((
-                    driver.node.access().inventory(),
-                    driver.node.naming().zone(),
-                ))
-            })
+            .run(|driver| Ok((driver.access().inventory(), driver.naming().zone())))
             .await?;
         // `service:*` needs all of them.
         for name in zone.services.keys().filter(|name| zone.knows(name)) {
@@ -291,8 +286,8 @@ impl ControlThread {
     /// The policy's name for the node or guest that a text selects. An empty text selects this
     /// node. Other texts are returned in lower case, without the network's domain.
     async fn party_name(&self, text: String) -> Result<String, Status> {
-        self.run(move |driver| match driver.node.select(&text) {
-            _ if text.is_empty() => Ok(driver.node.name().to_string()),
+        self.run(move |driver| match driver.membership().select(&text) {
+            _ if text.is_empty() => Ok(driver.membership().name().to_string()),
             Ok(selected) => Ok(selected.name.to_string()),
             Err(CommandError::IsGuest(guest, host)) => Ok(format!("{guest}@{host}")),
             Err(blocked @ CommandError::Suspended(_)) => Err(status(blocked)),
@@ -427,13 +422,13 @@ async fn with_rego(table: Table, files: &PolicyFiles, pairs: BTreeSet<(usize, us
 /// closed for it.
 fn with_inbound_filter(
     reply: api::AllowedReply,
-    node: &node::Node,
+    driver: &Driver,
     to: &str,
     ports: Option<Ports>,
 ) -> api::AllowedReply {
-    let open = node.access().exposed_ports();
+    let open = driver.access().exposed_ports();
     let is_open = ports.map_or(!open.is_empty(), |ports| open.union(&ports) == open);
-    if !reply.is_allowed || is_open || to != node.name().as_str() {
+    if !reply.is_allowed || is_open || to != driver.membership().name().as_str() {
         return reply;
     }
     let reason = "the policy allows it, but this machine's inbound filter does not: publish the \

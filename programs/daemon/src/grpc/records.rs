@@ -16,7 +16,7 @@ use api::RecordChangeKind;
 use futures_util::stream::{iter, try_unfold};
 use hopmesh::engine::{CallError, CallErrorKind, Driver, Effect};
 use node::state::StateFile;
-use node::{AppRecord, AppRecordError, AppRecords, Node};
+use node::{AppRecord, AppRecordError, AppRecords};
 use platform::clock;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
 use tokio::sync::watch;
@@ -66,10 +66,10 @@ impl api::records_server::Records for Records {
             match ttl {
                 // Each put of a lease renews it.
                 Some(_) => driver.note_effect(Effect::Changed),
-                None if driver.node.directory().has_record(&name, &value) => {}
+                None if driver.directory().has_record(&name, &value) => {}
                 None => driver.must_have_room(StateFile::AppRecords)?,
             }
-            let mut directory = driver.node.directory_mut();
+            let mut directory = driver.directory_mut();
             let put = directory.put_record(&name, &value, ttl, clock::now());
             put.map_err(rejected)
         });
@@ -84,10 +84,7 @@ impl api::records_server::Records for Records {
         let name = self.writable(&call.into_inner().name)?;
         let description = format!("record {name}");
         let deleted = self.thread.transact(move |driver| {
-            let deleted = driver
-                .node
-                .directory_mut()
-                .delete_record(&name, clock::now());
+            let deleted = driver.directory_mut().delete_record(&name, clock::now());
             deleted.map_err(rejected)?;
             driver.note_effect(Effect::Changed);
             Ok(())
@@ -173,7 +170,7 @@ impl ControlThread {
     /// necessary.
     async fn find_records(&self, name: &AppRecordName) -> Result<Snapshots, Status> {
         let wanted = name.clone();
-        self.run(move |driver| start_lookup(&mut driver.node, &wanted))
+        self.run(move |driver| start_lookup(driver, &wanted))
             .await?;
         let mut snapshots = self.read_records().await?;
         let found = snapshots.wait_for(|snapshot| snapshot.is_complete_for(name));
@@ -193,10 +190,11 @@ impl ControlThread {
 
 /// Starts to look up a name on other nodes if this one does not hold it. The result is in a later
 /// snapshot.
-fn start_lookup(node: &mut Node, name: &AppRecordName) -> Result<(), Status> {
+fn start_lookup(driver: &mut Driver, name: &AppRecordName) -> Result<(), Status> {
     let busy =
         || Status::resource_exhausted("too many names are looked up now: try again in a moment");
-    node.directory_mut()
+    driver
+        .directory_mut()
         .find_record(name, clock::now())
         .then_some(())
         .ok_or_else(busy)
@@ -210,7 +208,7 @@ fn subscribe(driver: &Driver) -> Result<(Snapshots, bool), Status> {
     }
     Ok((
         driver.snapshots.subscribe_app_records(),
-        driver.node.directory().has_current_app_records(),
+        driver.directory().has_current_app_records(),
     ))
 }
 
@@ -375,7 +373,7 @@ impl Watcher {
             let name = name.clone();
             let _in_a_snapshot = self
                 .thread
-                .run(move |driver| start_lookup(&mut driver.node, &name))
+                .run(move |driver| start_lookup(driver, &name))
                 .await;
         }
     }

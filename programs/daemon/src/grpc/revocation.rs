@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use hopmesh::engine::{CallError, Driver};
-use node::{CommandError, Dependants, InviteView, Node, Selected, ZoneGuest};
+use node::{CommandError, Dependants, InviteView, Selected, ZoneGuest};
 use platform::clock;
 use problem::Warning;
 use tonic::Status;
@@ -35,11 +35,10 @@ impl ControlThread {
         let with_added = request.with_added;
         let checked = self.run(move |driver| {
             let (gone, selectors) = split_gone(driver, selectors);
-            let node = &driver.node;
-            let targets = select(node, &selectors, with_added, clock::now()).map_err(status)?;
-            let replies = Vec::from_iter(targets.iter().map(|it| describe(node, it, &[])));
-            let has_admin = has_admin(node, &targets);
-            let needs_admin = node.users().needs_admin();
+            let targets = select(driver, &selectors, with_added, clock::now()).map_err(status)?;
+            let replies = Vec::from_iter(targets.iter().map(|it| describe(driver, it, &[])));
+            let has_admin = has_admin(driver, &targets);
+            let needs_admin = driver.membership().needs_admin();
             Ok((gone, selectors, targets, replies, has_admin, needs_admin))
         });
         let (gone, selectors, targets, preview, has_admin, needs_admin) = checked.await?;
@@ -87,7 +86,7 @@ impl ControlThread {
     async fn remove_own_device(&self, selector: String) -> Result<(), Status> {
         let to_check = selector.clone();
         let prepared = self.run(move |driver| {
-            let users = driver.node.users();
+            let users = driver.users();
             users.request_for_removal(&to_check).map_err(status)
         });
         match prepared.await? {
@@ -103,12 +102,15 @@ impl ControlThread {
 
 /// Describes the machines that were removed before, and returns the other selectors.
 fn split_gone(driver: &Driver, selectors: Vec<String>) -> (Vec<api::RevokeReply>, Vec<String>) {
-    let node = &driver.node;
     let (mut gone, mut others) = (vec![], vec![]);
     for selector in selectors {
-        let is_unknown = matches!(node.select(&selector), Err(CommandError::NoSuchNode(_)))
-            && select_node(node, &selector, clock::now()).is_err();
-        let former = is_unknown.then(|| node.select_gone(&selector)).flatten();
+        let is_unknown = matches!(
+            driver.membership().select(&selector),
+            Err(CommandError::NoSuchNode(_))
+        ) && select_node(driver, &selector, clock::now()).is_err();
+        let former = is_unknown
+            .then(|| driver.membership().select_gone(&selector))
+            .flatten();
         let (name, id) = match former {
             Some(former) => (former.name.to_string(), former.node.to_string()),
             None if is_unknown && is_removed_guest(driver, &selector) => (selector, String::new()),
@@ -135,10 +137,10 @@ pub(super) fn is_removed_guest(driver: &Driver, selector: &str) -> bool {
     let zone = driver
         .settings()
         .dns
-        .zone(driver.node.naming().zone().network.as_str());
-    let is_place = ["", &zone].contains(&place) || driver.node.select(place).is_ok();
+        .zone(driver.naming().zone().network.as_str());
+    let is_place = ["", &zone].contains(&place) || driver.membership().select(place).is_ok();
 
-    let mut by_admins = driver.node.ledger().removed_guests();
+    let mut by_admins = driver.membership().ledger().removed_guests();
     is_place
         && (by_admins.any(|it| it.name.as_str() == name)
             || driver.has_completed(&format!("guest {name}")))
@@ -154,21 +156,21 @@ fn revoke_here(
 ) -> Result<Vec<api::RevokeReply>, CallError> {
     // Entries may have arrived since the first check.
     let now = clock::now();
-    let own = driver.node.claims().node;
-    let (own_guests, others): (Vec<_>, Vec<_>) = select(&driver.node, selectors, with_added, now)?
+    let own = driver.membership().claims().node;
+    let (own_guests, others): (Vec<_>, Vec<_>) = select(driver, selectors, with_added, now)?
         .into_iter()
         .partition(|target| matches!(target, Target::Guest(guest) if guest.host == own));
 
     let revoked = driver.transact(|driver| {
-        let revoked = revoke(&mut driver.node, others, keeps_invites, now)?;
-        driver.node.use_lent_root_key(now);
+        let revoked = revoke(driver, others, keeps_invites, now)?;
+        driver.use_lent_root_key(now);
         Ok(revoked)
     })?;
 
     let mut removed = vec![];
     for guest in own_guests {
         remove_own_guest(driver, &guest.selector())?;
-        removed.push(describe(&driver.node, &guest, &[]));
+        removed.push(describe(driver, &guest, &[]));
     }
     Ok([removed, revoked].concat())
 }
@@ -176,12 +178,12 @@ fn revoke_here(
 /// A host closes the tunnel of its own guest, even if it cannot save an admin's entry about that.
 fn remove_own_guest(driver: &mut Driver, selector: &str) -> Result<(), CallError> {
     let (name, now) = (
-        driver.node.naming().select_guest(selector)?.name,
+        driver.membership().select_guest(selector)?.name,
         clock::now(),
     );
-    let revoked = driver.transact(|it| Ok(it.node.naming_mut().revoke_guest(selector, now)?));
+    let revoked = driver.transact(|it| Ok(it.naming_mut().revoke_guest(selector, now)?));
     if revoked.is_err() {
-        driver.transact(|it| Ok(it.node.naming_mut().remove_guest(&name, now)?))?;
+        driver.transact(|it| Ok(it.naming_mut().remove_guest(&name, now)?))?;
     }
     driver.note_completed(format!("guest {name}"));
     Ok(())
@@ -199,7 +201,7 @@ impl Target {
 
 /// Finds each machine once. Guests come first, because they disappear with their hosts.
 fn select(
-    node: &Node,
+    driver: &Driver,
     selectors: &[String],
     with_added: bool,
     now: Instant,
@@ -207,24 +209,26 @@ fn select(
     let mut guests: Vec<ZoneGuest> = vec![];
     let mut nodes: Vec<Selected> = vec![];
     for selector in selectors {
-        if node.naming().is_guest(selector) {
-            guests.push(select_guest(node, selector)?);
+        if driver.membership().is_guest(selector) {
+            guests.push(select_guest(driver, selector)?);
         } else {
-            nodes.push(select_node(node, selector, now)?);
+            nodes.push(select_node(driver, selector, now)?);
         }
     }
 
     let dependants_of = |nodes: &[Selected]| match nodes {
         [] => vec![],
-        _ => node.dependants_of(&Vec::from_iter(nodes.iter().map(|it| it.node))),
+        _ => driver
+            .membership()
+            .dependants_of(&Vec::from_iter(nodes.iter().map(|it| it.node))),
     };
     if with_added {
         for dependants in dependants_of(&nodes) {
             for guest in dependants.added_guests {
-                guests.push(select_guest(node, &guest.v6.to_string())?);
+                guests.push(select_guest(driver, &guest.v6.to_string())?);
             }
             for added in dependants.added_machines {
-                nodes.push(select_node(node, &added.node.to_string(), now)?);
+                nodes.push(select_node(driver, &added.node.to_string(), now)?);
             }
         }
     }
@@ -241,40 +245,40 @@ fn select(
         .map(|(selected, mut others)| {
             others.added_machines.retain(|it| !ids.contains(&it.node));
             others.added_guests.retain(|it| !addresses.contains(&it.v6));
-            let invites = node.invites_of(&selected.node, now);
+            let invites = driver.membership().invites_of(&selected.node, now);
             Target::Node(selected, invites, others)
         });
     Ok(guests.into_iter().map(Target::Guest).chain(nodes).collect())
 }
 
 /// Finds a node that this node may revoke, or ask an admin to revoke.
-fn select_node(node: &Node, selector: &str, now: Instant) -> Result<Selected, CommandError> {
-    match node.users().request_for_removal(selector)? {
-        Some(_) => node.select(selector),
-        None => node.select_revocable(selector, now),
+fn select_node(driver: &Driver, selector: &str, now: Instant) -> Result<Selected, CommandError> {
+    match driver.users().request_for_removal(selector)? {
+        Some(_) => driver.membership().select(selector),
+        None => driver.membership().select_revocable(selector, now),
     }
 }
 
 /// Finds a guest that this node may remove.
-fn select_guest(node: &Node, selector: &str) -> Result<ZoneGuest, CommandError> {
-    let guest = node.naming().select_guest(selector)?;
-    let own = node.claims();
-    let may_ask = node.users().request_for_removal(selector)?.is_some();
+fn select_guest(driver: &Driver, selector: &str) -> Result<ZoneGuest, CommandError> {
+    let guest = driver.membership().select_guest(selector)?;
+    let own = driver.membership().claims();
+    let may_ask = driver.users().request_for_removal(selector)?.is_some();
     if guest.host != own.node && !own.roles.admin && !may_ask {
         return Err(CommandError::NoSuchGuest(guest.name, Some(guest.host_name)));
     }
     Ok(guest)
 }
 
-fn has_admin(node: &Node, targets: &[Target]) -> bool {
+fn has_admin(driver: &Driver, targets: &[Target]) -> bool {
     targets.iter().any(|target| match target {
-        Target::Node(selected, ..) => node.is_admin(&selected.node),
+        Target::Node(selected, ..) => driver.membership().members().is_admin(&selected.node),
         Target::Guest(_) => false,
     })
 }
 
 fn revoke(
-    node: &mut Node,
+    driver: &mut Driver,
     targets: Vec<Target>,
     keeps_invites: bool,
     now: Instant,
@@ -283,30 +287,36 @@ fn revoke(
     let mut revoked = vec![];
     for target in targets {
         let selector = target.selector();
-        let is_gone = matches!(&target, Target::Node(it, ..) if node.is_gone(&it.node));
+        let is_gone =
+            matches!(&target, Target::Node(it, ..) if driver.membership().is_gone(&it.node));
         let warnings = match &target {
             Target::Guest(_) => {
-                node.naming_mut().revoke_guest(&selector, now)?;
+                driver.naming_mut().revoke_guest(&selector, now)?;
                 vec![]
             }
             Target::Node(..) if is_gone => vec![],
-            Target::Node(..) => node.revoke_keeping_invites(&selector, now)?.warnings,
+            Target::Node(..) => {
+                driver
+                    .membership_mut()
+                    .revoke_keeping_invites(&selector, now)?
+                    .warnings
+            }
         };
 
-        let mut reply = describe(node, &target, &warnings);
+        let mut reply = describe(driver, &target, &warnings);
         reply.keeps_key |= is_gone;
         revoked.push(reply);
     }
 
     if keeps_invites {
         // The end of an admin cancels its invites all the same.
-        let open = open_invites(node, now);
+        let open = open_invites(driver, now);
         for reply in &mut revoked {
             reply.open_invites.retain(|it| open.contains(&it.id));
         }
     } else {
         for id in mark_cancelled(&mut revoked) {
-            node.cancel_invite(&id, now)?;
+            driver.membership_mut().cancel_invite(&id, now)?;
         }
     }
     Ok(revoked)
@@ -323,13 +333,13 @@ fn mark_cancelled(replies: &mut [api::RevokeReply]) -> BTreeSet<String> {
 }
 
 /// The IDs of the invites that are open.
-fn open_invites(node: &Node, now: Instant) -> Vec<String> {
-    let invites = node.invites(now).into_iter();
+fn open_invites(driver: &Driver, now: Instant) -> Vec<String> {
+    let invites = driver.membership().invites(now).into_iter();
     let open = invites.filter(|invite| invite.state.may_admit());
     texts(open.map(|invite| invite.terms.id))
 }
 
-fn describe(node: &Node, target: &Target, warnings: &[Warning]) -> api::RevokeReply {
+fn describe(driver: &Driver, target: &Target, warnings: &[Warning]) -> api::RevokeReply {
     let common = api::RevokeReply {
         warnings: texts(warnings),
         warning_details: notices(warnings),
@@ -345,7 +355,7 @@ fn describe(node: &Node, target: &Target, warnings: &[Warning]) -> api::RevokeRe
         Target::Node(selected, invites, dependants) => api::RevokeReply {
             node: selected.name.to_string(),
             id: selected.node.to_string(),
-            keeps_key: !rotates_key(node),
+            keeps_key: !rotates_key(driver),
             open_invites: invites.iter().cloned().map(summary).collect(),
             guests: texts(dependants.guests.iter().map(|guest| &guest.name)),
             kept_members: names_of_added(dependants),
@@ -365,6 +375,6 @@ fn names_of_added(dependants: &Dependants) -> Vec<String> {
 }
 
 /// Whether a revocation makes this node rotate the network key.
-fn rotates_key(node: &Node) -> bool {
-    node.claims().roles.admission == wire::Admission::Private
+fn rotates_key(driver: &Driver) -> bool {
+    driver.membership().claims().roles.admission == wire::Admission::Private
 }

@@ -1,8 +1,9 @@
 //! The `Routes` service of the API.
 
+use hopmesh::engine::Driver;
 use hopmesh::engine::Network;
 use ipnet::IpNet;
-use node::{Node, RouteState, RouteView, RouterView, Selected};
+use node::{RouteState, RouteView, RouterView, Selected};
 use tonic::{Request, Response, Status};
 use wire::credential::is_routable;
 use wire::record::AdvertisedRoute;
@@ -20,7 +21,7 @@ impl api::routes_server::Routes for ControlThread {
         let request = call.into_inner();
         let offer = parse_offer(&request)?;
         let advertised = self.run(move |driver| {
-            if request.must_be_new && driver.node.naming().advertises(&offer.prefix) {
+            if request.must_be_new && driver.naming().advertises(&offer.prefix) {
                 return Err(Status::already_exists(format!(
                     "this machine already advertises {}: to change the route, remove it first",
                     offer.prefix
@@ -35,7 +36,7 @@ impl api::routes_server::Routes for ControlThread {
             driver
                 .change_offers(|host, node, directory| host.advertise(offer, node, directory))
                 .map_err(status)?;
-            let own = driver.node.claims();
+            let own = driver.membership().claims();
             let is_approved = own.prefixes.contains(&offer.prefix);
             Ok(api::AdvertiseRouteReply {
                 node: own.name.to_string(),
@@ -71,7 +72,7 @@ impl api::routes_server::Routes for ControlThread {
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
         let Selected { name, node } = self
-            .change(move |node, now| node.approve_route(&router, prefix, now))
+            .change(move |driver, now| driver.naming_mut().approve_route(&router, prefix, now))
             .await?;
         Ok(Response::new(api::ApproveRouteReply {
             node: name.to_string(),
@@ -84,10 +85,11 @@ impl api::routes_server::Routes for ControlThread {
         let api::RejectRouteRequest { node, prefix } = call.into_inner();
         let router = parse_node(node)?;
         let prefix = parse_prefix(&prefix)?;
-        let selected = self.run(move |driver| driver.node.select(&router).map_err(status));
+        let selected = self.run(move |driver| driver.membership().select(&router).map_err(status));
         let Selected { name, node } = selected.await?;
 
-        let rejected = self.change(move |it, now| it.reject_route(&node.to_string(), prefix, now));
+        let rejected = self
+            .change(move |it, now| it.naming_mut().reject_route(&node.to_string(), prefix, now));
         let rejected = self.remove_once(format!("router {node} {prefix}"), rejected);
         rejected.await?;
         Ok(Response::new(api::RejectRouteReply {
@@ -105,7 +107,7 @@ impl api::routes_server::Routes for ControlThread {
         let prefix = parse_prefix(&prefix)?;
         let nodes = parse_nodes(nodes, policy::limits::RANKED_ROUTERS_MAX)?;
         let routers = self
-            .change(move |node, now| node.naming_mut().rank_routers(prefix, &nodes, now))
+            .change(move |driver, now| driver.naming_mut().rank_routers(prefix, &nodes, now))
             .await?;
         Ok(Response::new(api::PreferRoutersReply {
             nodes: routers.iter().map(|it| it.name.to_string()).collect(),
@@ -115,8 +117,8 @@ impl api::routes_server::Routes for ControlThread {
 
     async fn list(&self, _: Request<api::ListRoutesRequest>) -> Reply<api::ListRoutesReply> {
         let routes = self.run(|driver| {
-            let views = driver.node.naming().routes();
-            Ok(views.iter().map(|it| route(it, &driver.node)).collect())
+            let views = driver.naming().routes();
+            Ok(views.iter().map(|it| route(it, driver)).collect())
         });
         let routes = routes.await?;
         Ok(Response::new(api::ListRoutesReply { routes }))
@@ -152,7 +154,7 @@ fn parse_prefix(text: &str) -> Result<IpNet, Status> {
     })
 }
 
-fn route(view: &RouteView, node: &Node) -> api::Route {
+fn route(view: &RouteView, driver: &Driver) -> api::Route {
     let (state, via, reason) = match &view.state {
         RouteState::Active(node) => {
             let router = view.routers.iter().find(|router| router.node == *node);
@@ -179,7 +181,7 @@ fn route(view: &RouteView, node: &Node) -> api::Route {
         via: via.unwrap_or_default(),
         reason: reason.unwrap_or_default(),
         routers: view.routers.iter().map(router).collect(),
-        is_denied: state == api::RouteState::Active && node.access().denies_subnet(&view.prefix),
+        is_denied: state == api::RouteState::Active && driver.access().denies_subnet(&view.prefix),
     }
 }
 

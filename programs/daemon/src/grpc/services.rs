@@ -64,7 +64,7 @@ impl api::services_server::Services for ControlThread {
         if reply.url.is_some()
             && !reply.is_own_domain
             && let Err(error) = self
-                .await_certificate(move |node, now| node.certificates().certificate(&name, now))
+                .await_certificate(move |driver, now| driver.certificates().certificate(&name, now))
                 .await?
         {
             let pending = notice(&Warning::CertificatePending { cause: error });
@@ -78,10 +78,7 @@ impl api::services_server::Services for ControlThread {
         let (name, version) = parse_unpublish(&call.into_inner())?;
         let text = name.to_string();
         let description = format!("service {name} {}", texts(&version).concat());
-        let withdrawn = self.transact(move |driver| {
-            let services = &mut driver.services;
-            services.unpublish(&mut driver.node, &name, version.as_ref())
-        });
+        let withdrawn = self.transact(move |driver| driver.unpublish(&name, version.as_ref()));
 
         let withdrawn = self.remove_once(description, withdrawn).await?;
         let versions = withdrawn.map_or(0, |it| it.versions);
@@ -94,7 +91,7 @@ impl api::services_server::Services for ControlThread {
 
     async fn list(&self, _: Request<api::ListServicesRequest>) -> Reply<api::ListServicesReply> {
         let reply = self.run(|driver| {
-            let naming = driver.node.naming();
+            let naming = driver.naming();
             let zone = naming.zone();
             let is_waiting = |it: &PublishedService| naming.name_status(&it.name) == Waiting;
             let targets = driver.services.proxy().views();
@@ -104,11 +101,8 @@ impl api::services_server::Services for ControlThread {
                 targets: targets
                     .map(|it| ((it.name, it.version), it.target))
                     .collect(),
-                problems: driver.services.problems(&driver.node),
-                offline: driver
-                    .node
-                    .presence()
-                    .offline_among(&publishers, clock::now()),
+                problems: driver.service_problems(),
+                offline: driver.presence().offline_among(&publishers, clock::now()),
                 has_waiting_name: naming.published_services().any(is_waiting),
             };
             Ok(zone::services(&zone, &facts))
@@ -141,13 +135,12 @@ impl api::services_server::Services for ControlThread {
 impl ControlThread {
     /// Looks up a service on other nodes.
     pub(super) async fn find(&self, name: Name) -> Result<Arc<Zone>, Status> {
-        self.wait(move |driver| Ok(driver.lookups.find(&mut driver.node, name)))
-            .await
+        self.wait(move |driver| Ok(driver.find(name))).await
     }
 
     /// A zone that is complete for this service name.
     async fn zone_with(&self, name: &Name) -> Result<Arc<Zone>, Status> {
-        let zone = self.run(|driver| Ok(driver.node.naming().zone())).await?;
+        let zone = self.run(|driver| Ok(driver.naming().zone())).await?;
         complete(zone, name, self.find(name.clone())).await
     }
 }
@@ -166,7 +159,7 @@ async fn complete(
 }
 
 fn must_not_exist(driver: &Driver, new: &PublishedService) -> Result<(), Status> {
-    let mut ours = driver.node.naming().published_services();
+    let mut ours = driver.naming().published_services();
     if ours.any(|it| (&it.name, &it.version) == (&new.name, &new.version)) {
         return Err(Status::already_exists(format!(
             "this machine already publishes {}: remove that first, or choose another name",
@@ -185,7 +178,6 @@ fn publish(
     let definition = driver.services.for_other_program(definition);
     if definition.is_https() {
         driver
-            .node
             .certificates()
             .may_have_certificates()
             .map_err(certificates::unavailable)?;
@@ -199,7 +191,7 @@ fn publish(
     let zone = driver
         .settings()
         .dns
-        .zone(driver.node.naming().zone().network.as_str());
+        .zone(driver.naming().zone().network.as_str());
     let dns_name = format!("{}.{zone}", definition.name);
 
     let published = driver.transact(|driver| {
@@ -208,8 +200,7 @@ fn publish(
             driver.must_have_room(StateFile::Services)?;
         }
         let owners = driver.services.owners();
-        let services = &mut driver.services;
-        services.publish(&mut driver.node, definition.clone(), nodes, server_uid)?;
+        driver.publish(definition.clone(), nodes, server_uid)?;
         if server_uid.is_some() {
             driver.note_effect((driver.services.owners() != owners).into());
         }
@@ -263,7 +254,7 @@ fn start_watch(driver: &Driver) -> Result<ZoneWatch, Status> {
         let message = format!("{WATCHERS_MAX} watches are already open: close one of them first");
         return Err(Status::resource_exhausted(message));
     }
-    Ok(driver.snapshots.subscribe_zones(&driver.node))
+    Ok(driver.subscribe_zones())
 }
 
 /// The service, and the nodes that may also publish under its name, which are not looked up yet.

@@ -39,7 +39,7 @@ impl api::ssh_server::Ssh for SshService {
         let checked = self.thread.run(move |driver| {
             let login = login_of(&caller, account, driver)?;
             let host = without_domain(&host, driver);
-            let server = driver.node.users().ssh_server(&host, &login);
+            let server = driver.users().ssh_server(&host, &login);
             Ok((server.map_err(status)?, login))
         });
         let (server, login) = checked.await?;
@@ -98,7 +98,7 @@ impl api::ssh_server::Ssh for SshService {
 
             let mut login = issued.login.clone();
             login.login.is_system_account = platform::ssh::is_system_account(request.uid);
-            let users = driver.node.users();
+            let users = driver.users();
             users.check_ssh_login(&login).map_err(status)?;
             Ok(api::AuthorizeSshReply {
                 principal: principal(&request.account),
@@ -129,7 +129,7 @@ fn may_stay(session: &str, driver: &Driver) -> Result<bool, Status> {
     let Some(login) = Session::decode(session) else {
         return Ok(false);
     };
-    match driver.node.users().check_ssh_login(&login) {
+    match driver.users().check_ssh_login(&login) {
         Ok(()) => Ok(true),
         Err(error @ CommandError::PolicyMissing) => Err(status(error)),
         Err(_) => {
@@ -150,7 +150,7 @@ fn login_of(caller: &Caller, account: String, driver: &Driver) -> Result<Login, 
     let unknown = || Status::permission_denied("the system does not tell who is calling");
     let uid = caller.uid.ok_or_else(unknown)?;
 
-    let user = driver.node.users().own().map(|owner| owner.user);
+    let user = driver.users().own().map(|owner| owner.user);
     let is_of_user = user.is_some_and(|user| {
         let listed = driver.settings().ssh.accounts_of(user.as_str());
         // A user can have a name like 1000, which is no ID.

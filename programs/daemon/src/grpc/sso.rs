@@ -5,7 +5,8 @@ mod renewal;
 use std::sync::Arc;
 use std::time::Instant;
 
-use node::{CommandError, LoginCommands, Node};
+use hopmesh::engine::Driver;
+use node::{AccessCommands, CommandError};
 use platform::clock;
 use policy::sso::{Provider, Workload};
 use tonic::{Request, Response, Status};
@@ -30,7 +31,7 @@ const USEFUL_SCOPES: [&str; 3] = ["profile", "groups", "offline_access"];
 #[tonic::async_trait]
 impl api::sso_server::Sso for ControlThread {
     async fn get(&self, _: Request<api::GetSsoRequest>) -> Reply<api::SsoSettings> {
-        let found = self.run(|driver| Ok(settings(&mut driver.node)));
+        let found = self.run(|driver| Ok(settings(driver)));
         found.await.map(Response::new)
     }
 
@@ -44,20 +45,20 @@ impl api::sso_server::Sso for ControlThread {
 
         let mut provider = provider_from(wanted, request.client_secret, &issuer)?;
         if request.keeps_client_secret && provider.client_secret.is_none() {
-            let present = self.run(|driver| Ok(driver.node.logins().settings().provider.clone()));
+            let present = self.run(|driver| Ok(driver.users().login_settings().provider.clone()));
             let is_same_client = |it: &Arc<Provider>| {
                 it.issuer == provider.issuer && it.client_id == provider.client_id
             };
             let present = present.await?.filter(is_same_client);
             provider.client_secret = present.and_then(|it| it.client_secret.clone());
         }
-        let changed = self.change(move |node, now| {
-            let present = settings(node).provider.unwrap_or_default();
+        let changed = self.change(move |driver, now| {
+            let present = settings(driver).provider.unwrap_or_default();
             if request.seen.is_some_and(|seen| seen != present) {
                 return Err(CommandError::PolicyChanged);
             }
-            node.logins_mut().set_provider(Some(&provider), now)?;
-            Ok(settings(node))
+            driver.access_mut().set_provider(Some(&provider), now)?;
+            Ok(settings(driver))
         });
         changed.await.map(Response::new)
     }
@@ -66,7 +67,7 @@ impl api::sso_server::Sso for ControlThread {
         &self,
         _: Request<api::RemoveProviderRequest>,
     ) -> Reply<api::SsoSettings> {
-        self.change_sso(|logins, now| logins.set_provider(None, now))
+        self.change_sso(|access, now| access.set_provider(None, now))
             .await
     }
 
@@ -92,7 +93,7 @@ impl api::sso_server::Sso for ControlThread {
                     .await?,
             ),
         }
-        self.change_sso(move |logins, now| logins.set_workload(&name, Some(&workload), now))
+        self.change_sso(move |access, now| access.set_workload(&name, Some(&workload), now))
             .await
     }
 
@@ -102,7 +103,7 @@ impl api::sso_server::Sso for ControlThread {
     ) -> Reply<api::SsoSettings> {
         let name: Name = call.get_ref().name.parse().map_err(invalid)?;
         let description = format!("workload {name}");
-        let removed = self.change_sso(move |logins, now| logins.set_workload(&name, None, now));
+        let removed = self.change_sso(move |access, now| access.set_workload(&name, None, now));
         match self.remove_once(description, removed).await? {
             Some(reply) => Ok(reply),
             None => self.get(Request::new(api::GetSsoRequest {})).await,
@@ -120,7 +121,7 @@ impl api::sso_server::Sso for ControlThread {
         let description = format!("login {user} {}", request.machine);
         let confirmation = async {
             let confirmed = self.run(move |driver| {
-                let mut logins = driver.node.logins_mut();
+                let mut logins = driver.users_mut();
                 logins
                     .confirm(user, &admin, request.machine)
                     .map_err(status)
@@ -146,13 +147,13 @@ impl api::sso_server::Sso for ControlThread {
 impl ControlThread {
     async fn change_sso(
         &self,
-        command: impl FnOnce(&mut LoginCommands<'_>, Instant) -> Result<(), CommandError>
+        command: impl FnOnce(&mut AccessCommands<'_>, Instant) -> Result<(), CommandError>
         + Send
         + 'static,
     ) -> Reply<api::SsoSettings> {
-        let changed = self.change(|node, now| {
-            command(&mut node.logins_mut(), now)?;
-            Ok(settings(node))
+        let changed = self.change(|driver, now| {
+            command(&mut driver.access_mut(), now)?;
+            Ok(settings(driver))
         });
         changed.await.map(Response::new)
     }
@@ -160,7 +161,7 @@ impl ControlThread {
     /// Fetches the facts about an issuer, so that a mistake shows before the first login does.
     async fn discover(&self, url: &str, ca: Option<&str>) -> Result<Arc<Issuer>, Status> {
         let source = self.with_daemon(|daemon, driver| {
-            driver.node.logins().must_be_admin().map_err(status)?;
+            driver.membership().must_be_admin().map_err(status)?;
             Ok(Source::new(
                 daemon.sso.issuers.clone(),
                 driver.web_connector(),
@@ -230,14 +231,14 @@ fn provider_from(
     })
 }
 
-fn settings(node: &mut Node) -> api::SsoSettings {
-    let link = node.logins_mut().link(clock::now()).ok();
-    let settings = node.logins().settings();
+fn settings(driver: &mut Driver) -> api::SsoSettings {
+    let link = driver.users_mut().login_link(clock::now()).ok();
+    let settings = driver.users().login_settings();
     api::SsoSettings {
         provider: settings.provider.as_deref().cloned().map(provider),
         workloads: settings.workloads.iter().map(workload).collect(),
         link: link.map(|link| link.to_string()),
-        audience: wire::login::audience(&node.claims().network, None),
+        audience: wire::login::audience(&driver.membership().claims().network, None),
         redirect_uri: wire::login::REDIRECT_URI.to_owned(),
         ..<_>::default()
     }

@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use node::{CommandError, Granted, Node, Sso, UserCommands, UserOutcome, UserView};
+use hopmesh::engine::Driver;
+use node::{CommandError, Granted, Sso, UserCommands, UserOutcome, UserView};
 use platform::clock;
 use tonic::{Request, Response, Status};
 use wire::Name;
@@ -19,7 +20,7 @@ const LIMIT_MAX: u16 = 1000;
 #[tonic::async_trait]
 impl api::users_server::Users for ControlThread {
     async fn list(&self, _: Request<api::ListUsersRequest>) -> Reply<api::ListUsersReply> {
-        let views = self.run(|driver| Ok(driver.node.users().list(clock::now())));
+        let views = self.run(|driver| Ok(driver.users().list(clock::now())));
         let users = views.await?.into_iter().map(user).collect();
         Ok(Response::new(api::ListUsersReply { users }))
     }
@@ -39,10 +40,11 @@ impl api::users_server::Users for ControlThread {
         let terms = terms.transpose()?;
 
         let added = self.run(move |driver| {
-            let is_new = driver.node.ledger().user(&name).is_none();
-            let add = |node: &mut Node| node.users_mut().add(&name, groups, limit, clock::now());
+            let is_new = driver.membership().ledger().user(&name).is_none();
+            let add =
+                |driver: &mut Driver| driver.users_mut().add(&name, groups, limit, clock::now());
             let Some(terms) = terms.filter(|_| is_new) else {
-                let added = driver.transact(|driver| Ok(add(&mut driver.node)?));
+                let added = driver.transact(|driver| Ok(add(driver)?));
                 return added.map(user_reply).map_err(status);
             };
 
@@ -94,16 +96,16 @@ impl api::users_server::Users for ControlThread {
         let request = call.into_inner();
         let name: Name = request.name.parse().map_err(invalid)?;
         let checked = self.run(move |driver| {
-            let ledger = driver.node.ledger();
+            let ledger = driver.membership().ledger();
             if ledger.user(&name).is_none() && ledger.has_had_user(&name) {
                 return Ok(None);
             }
-            let view = driver.node.users().view_removable(&name, clock::now());
+            let view = driver.users().view_removable(&name, clock::now());
             let view = view.map_err(status)?;
             let has_admin = view
                 .machines
                 .iter()
-                .any(|it| driver.node.is_admin(&it.node));
+                .any(|it| driver.membership().members().is_admin(&it.node));
             Ok(Some((view, has_admin)))
         });
         let Some((view, has_admin)) = checked.await? else {
@@ -148,7 +150,7 @@ impl api::users_server::Users for ControlThread {
         let user = owner.as_ref().map(Name::to_string);
 
         let name = self
-            .change(move |node, now| node.users_mut().assign(&machine, owner, now))
+            .change(move |driver, now| driver.users_mut().assign(&machine, owner, now))
             .await?;
         Ok(Response::new(api::AssignUserReply {
             machine: name.to_string(),
@@ -173,10 +175,12 @@ impl api::users_server::Users for ControlThread {
 
         if add.is_empty() {
             let wanted = group.clone();
-            let exists = move |node: &Node| {
-                let mut users = node.ledger().verdict().users.keys();
+            let exists = move |driver: &Driver| {
+                let mut users = driver.membership().ledger().verdict().users.keys();
                 users.any(|it| {
-                    node.ledger()
+                    driver
+                        .membership()
+                        .ledger()
                         .user(it)
                         .is_some_and(|it| it.groups.contains(&wanted))
                 })
@@ -186,9 +190,11 @@ impl api::users_server::Users for ControlThread {
         }
 
         let name = group.to_string();
-        let changed = self.change(move |node, now| {
-            node.users_mut().change_group(&group, &add, &remove, now)?;
-            let mut users = node.users().list(now);
+        let changed = self.change(move |driver, now| {
+            driver
+                .users_mut()
+                .change_group(&group, &add, &remove, now)?;
+            let mut users = driver.users().list(now);
             users.retain(|user| user.groups.contains(&group));
             Ok(users)
         });
@@ -211,7 +217,7 @@ impl ControlThread {
     ) -> Reply<api::UserReply> {
         let name: Name = name.parse().map_err(invalid)?;
         let outcome = self
-            .change(move |node, now| command(&mut node.users_mut(), &name, now))
+            .change(move |driver, now| command(&mut driver.users_mut(), &name, now))
             .await?;
         Ok(Response::new(user_reply(outcome)))
     }

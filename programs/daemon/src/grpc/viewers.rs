@@ -131,9 +131,7 @@ pub(super) fn start_ping(
         let message = format!("too many pings are in progress: wait a moment, or {USE_PRIVILEGES}");
         return Err(CallError::new(CallErrorKind::Exhausted, message));
     }
-    driver
-        .pings
-        .start(&mut driver.node, peer, timeout.min(PING_TIMEOUT_MAX))
+    driver.ping(peer, timeout.min(PING_TIMEOUT_MAX))
 }
 
 /// The part of the status that viewers see. A new field stays hidden until it is listed here.
@@ -144,7 +142,7 @@ pub(super) fn visible_status(
 ) -> api::StatusReply {
     let full = super::status(daemon, driver, former_members);
     let mut network = full.network;
-    if driver.node.claims().roles.admission != Admission::Private {
+    if driver.membership().claims().roles.admission != Admission::Private {
         // The link of an open network follows from its ID.
         network.get_or_insert_default().id.clear();
     }

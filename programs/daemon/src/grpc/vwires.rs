@@ -41,7 +41,7 @@ impl api::wires_server::Wires for VwireService {
                 ));
             }
 
-            let port = daemon.vwires.open(terms, &mut driver.node, clock::now())?;
+            let port = daemon.vwires.open(terms, driver, clock::now())?;
             hopmesh::engine::settle(driver, daemon);
             port.map(|port| Ok((port, daemon.vwires.describe_port(port)?)))
                 .transpose()
@@ -123,7 +123,7 @@ impl api::wires_server::Wires for VwireService {
             let closed = daemon.vwires.device_closed(port);
             daemon
                 .vwires
-                .close(port, "it was closed on request", &mut driver.node);
+                .close(port, "it was closed on request", driver);
             Ok(closed)
         });
         if let Some(closed) = closing.await? {
@@ -183,7 +183,7 @@ impl VwireService {
             return Ok(wire);
         }
         let closed = self.thread.with_daemon(move |daemon, driver| {
-            daemon.vwires.close(port, WHY, &mut driver.node);
+            daemon.vwires.close(port, WHY, driver);
             Ok(())
         });
         closed.await.and(Err(Status::deadline_exceeded(WHY)))

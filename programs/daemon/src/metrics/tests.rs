@@ -113,7 +113,7 @@ fn text(peers: u64) -> String {
     let node = node();
     let drops = Drops::default();
     let mut events = EventCounters::default();
-    let mut view = node.status().view(clock::now());
+    let mut view = node.status(clock::now());
     view.peers = (0..peers).map(|number| peer(&view, number)).collect();
     drops.count(DropReason::BadMac1);
     let direct = Remote::udp(([192, 0, 2, 1], 7).into());

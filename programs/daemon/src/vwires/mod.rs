@@ -21,7 +21,10 @@ use std::time::Instant;
 
 use hopmesh::engine::Shutdown;
 use hopmesh::engine::vwire_devices::{Attached, Counters, Devices, ENDS_MAX, Target, slot_of};
-use node::{GuestRequest, Node};
+use node::{
+    AccessQueries, GuestRequest, MembershipQueries, NamingCommands, NamingQueries, PeeringCommands,
+    PeeringQueries,
+};
 use platform::clock;
 use platform::descriptor_store::Inherited;
 use platform::vwire::VwireDevice;
@@ -34,6 +37,45 @@ use limits::SHUTDOWN_WAIT;
 use review::Known;
 use store::Store;
 use terms::Role;
+
+/// The components of the node that wires use. Tests have a Node without a driver.
+pub(crate) trait Mesh {
+    fn membership(&self) -> MembershipQueries<'_>;
+    fn access(&self) -> AccessQueries<'_>;
+    fn naming(&self) -> NamingQueries<'_>;
+    fn naming_mut(&mut self) -> NamingCommands<'_>;
+    fn peering(&self) -> PeeringQueries<'_>;
+    fn peering_mut(&mut self) -> PeeringCommands<'_>;
+}
+
+macro_rules! mesh {
+    ($type:ty) => {
+        impl Mesh for $type {
+            fn membership(&self) -> MembershipQueries<'_> {
+                self.membership()
+            }
+            fn access(&self) -> AccessQueries<'_> {
+                self.access()
+            }
+            fn naming(&self) -> NamingQueries<'_> {
+                self.naming()
+            }
+            fn naming_mut(&mut self) -> NamingCommands<'_> {
+                self.naming_mut()
+            }
+            fn peering(&self) -> PeeringQueries<'_> {
+                self.peering()
+            }
+            fn peering_mut(&mut self) -> PeeringCommands<'_> {
+                self.peering_mut()
+            }
+        }
+    };
+}
+
+mesh!(hopmesh::engine::Driver);
+#[cfg(test)]
+mesh!(node::Node);
 
 /// All ends on this node.
 pub(crate) struct Vwires {
@@ -85,7 +127,7 @@ impl Vwires {
     }
 
     /// Continues with the ends of the previous process. Their leases start again.
-    pub(crate) fn restore(&mut self, inherited: Inherited, node: &mut Node) {
+    pub(crate) fn restore(&mut self, inherited: Inherited, node: &mut impl Mesh) {
         for (port, terms, device) in self.store.restore(inherited) {
             self.last_port = self.last_port.max(port);
             match self.insert(port, terms, node, clock::now()) {
@@ -109,7 +151,7 @@ impl Vwires {
     }
 
     /// Closes an end whose device a worker has found deleted, unless it has a new one.
-    pub(crate) fn handle_device_gone(&mut self, port: u32, node: &mut Node) {
+    pub(crate) fn handle_device_gone(&mut self, port: u32, node: &mut impl Mesh) {
         if self
             .at(port)
             .and_then(|end| end.attached.as_ref())
@@ -119,7 +161,7 @@ impl Vwires {
         }
     }
 
-    pub(crate) fn close_all(&mut self, node: &mut Node) {
+    pub(crate) fn close_all(&mut self, node: &mut impl Mesh) {
         self.await_devices();
         for port in self.ports.values().copied().collect::<Vec<_>>() {
             self.close(port, "the node has stopped", node);
@@ -153,7 +195,7 @@ impl Vwires {
     pub(crate) fn open(
         &mut self,
         terms: Terms,
-        node: &mut Node,
+        node: &mut impl Mesh,
         now: Instant,
     ) -> Result<Option<u32>, Status> {
         // A guest's wire has no peer to check.
@@ -165,7 +207,7 @@ impl Vwires {
                 ))
             })?;
 
-            let Some(verdict) = node.peering().check_vwire(&end, &terms.service) else {
+            let Some(verdict) = node.access().check_vwire(&end, &terms.service) else {
                 return Ok(None);
             };
             verdict.map_err(Status::permission_denied)?;
@@ -191,7 +233,7 @@ impl Vwires {
         &mut self,
         port: u32,
         terms: Terms,
-        node: &mut Node,
+        node: &mut impl Mesh,
         now: Instant,
     ) -> Result<(), Status> {
         let in_use = |what| Status::already_exists(format!("another wire has this {what}"));
@@ -219,7 +261,7 @@ impl Vwires {
                 return Err(in_use("number"));
             }
             self.known.add_end(end.peer);
-            if end.peer == node.claims().node {
+            if end.peer == node.membership().claims().node {
                 Target::Local(end)
             } else {
                 Target::Remote(end)
@@ -317,7 +359,7 @@ impl Vwires {
             .is_some()
     }
 
-    pub(crate) fn close(&mut self, port: u32, why: &str, node: &mut Node) {
+    pub(crate) fn close(&mut self, port: u32, why: &str, node: &mut impl Mesh) {
         self.announce(port, Some(why));
         let slot = self.at(port).map(|_| slot_of(port));
         let Some(end) = slot.and_then(|slot| self.ends.remove(&slot)) else {

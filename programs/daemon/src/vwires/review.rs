@@ -6,8 +6,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::Mesh;
 use hopmesh::engine::vwire_devices::{InternetAccess, slot_of};
-use node::{Node, VwirePath};
+use node::VwirePath;
 use wire::NodeId;
 
 use super::terms::Role;
@@ -83,7 +84,7 @@ impl Vwires {
 
     /// Must be called after the Node's outputs are drained. Closing an end produces further
     /// outputs.
-    pub(crate) fn review(&mut self, node: &mut Node, now: Instant) {
+    pub(crate) fn review(&mut self, node: &mut impl Mesh, now: Instant) {
         if std::mem::take(&mut self.known.is_outdated) && !self.known.peers.is_empty() {
             self.review_paths(node);
             self.review_policy(node);
@@ -96,7 +97,7 @@ impl Vwires {
         }
     }
 
-    fn review_paths(&mut self, node: &mut Node) {
+    fn review_paths(&mut self, node: &mut impl Mesh) {
         let mut gone = BTreeSet::new();
         let mut changed = BTreeSet::new();
         let mut visible = BTreeSet::new();
@@ -127,7 +128,7 @@ impl Vwires {
         }
     }
 
-    fn review_policy(&mut self, node: &mut Node) {
+    fn review_policy(&mut self, node: &mut impl Mesh) {
         let table =
             (!node.access().policy().document.allows_all()).then(|| node.access().policy_table());
         let before = std::mem::replace(&mut self.known.policy, table.clone());
@@ -141,7 +142,7 @@ impl Vwires {
             Some((
                 *port,
                 verdict
-                    .or_insert_with(|| node.peering().check_vwire(&end, &terms.service))
+                    .or_insert_with(|| node.access().check_vwire(&end, &terms.service))
                     .clone()?
                     .err()?,
             ))
@@ -151,7 +152,7 @@ impl Vwires {
         }
     }
 
-    pub(crate) fn review_guests(&mut self, network: GuestNetwork, node: &mut Node) {
+    pub(crate) fn review_guests(&mut self, network: GuestNetwork, node: &mut impl Mesh) {
         let is_new_network = network != self.known.guest_network;
         self.known.guest_network = network;
         let hosted = node.naming().hosted_guests();

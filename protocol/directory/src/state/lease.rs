@@ -87,7 +87,7 @@ mod tests {
     use component::state::decode;
     use ed25519_dalek::SigningKey;
     use wire::record::{Content, Lease, TTL_S_MAX};
-    use wire::service::{Protocol, Sharing};
+    use wire::service::Sharing;
 
     #[test]
     fn application_records_round_trip() {

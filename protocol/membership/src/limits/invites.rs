@@ -54,6 +54,8 @@ pub const ROOT_KEY_LOAN_FOR_DUTIES: Duration = Duration::from_secs(10);
 pub const ROOT_KEY_LOAN_FOR_INVITE: Duration = Duration::from_secs(3600);
 /// Credentials that an admin signs on request in one second.
 pub const CREDENTIALS_PER_SECOND: u32 = 64;
+/// `status` describes this many decisions that do not hold, and counts the others.
+pub const SETBACKS_SHOWN_MAX: usize = 10;
 /// An admin remembers this many refused machines that it could approve. A former admin can invent
 /// any number.
 pub const REFUSED_REMEMBERED_MAX: usize = 32;

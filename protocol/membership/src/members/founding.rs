@@ -112,7 +112,7 @@ fn first_entries(founder: &Chain, secret: &NetworkSecret, root: &SigningKey) -> 
 }
 
 /// The decision that makes the node of this credential an admin.
-pub(crate) fn grant(machine: NodeId, credential: &Chain) -> Decision {
+pub fn grant(machine: NodeId, credential: &Chain) -> Decision {
     Decision::Grant {
         machine,
         node: credential.claims().node,
@@ -121,7 +121,7 @@ pub(crate) fn grant(machine: NodeId, credential: &Chain) -> Decision {
 }
 
 /// The network of any credential.
-pub(crate) fn scope_of(credential: &Chain) -> Scope {
+pub fn scope_of(credential: &Chain) -> Scope {
     let range = credential.claims().ipv4.trunc();
     let is_open = credential.claims().roles.admission != Admission::Private;
     Scope {

@@ -23,6 +23,7 @@ impl HeldLegacy {
 }
 
 impl Members {
+    /// The decisions from before the ledger.
     pub fn legacy(&self) -> &Legacy {
         &self.legacy.legacy
     }

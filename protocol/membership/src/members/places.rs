@@ -58,7 +58,7 @@ impl Members {
     }
 
     /// Whether exactly this prefix belongs to a node.
-    pub(crate) fn owns(&self, node: &NodeId, prefix: IpNet) -> bool {
+    pub fn owns(&self, node: &NodeId, prefix: IpNet) -> bool {
         self.owner(prefix) == Some(*node)
     }
 
@@ -79,7 +79,7 @@ impl Members {
     }
 
     /// Whether the name or an address in these claims belongs to another node.
-    pub fn has_lost(&self, claims: &Claims) -> bool {
+    pub(crate) fn has_lost(&self, claims: &Claims) -> bool {
         let is_others = |prefix: IpNet| !self.owns(&claims.node, prefix);
         self.holder_of_name(&claims.name) != Some(claims.node)
             || claims.exclusive_prefixes().into_iter().any(is_others)

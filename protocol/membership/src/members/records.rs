@@ -3,13 +3,30 @@
 use ledger::Standing;
 use registry::Registry;
 use wire::record::{Content, Key};
-use wire::{Admission, Candidate, Chain, Kind, NodeId};
+use wire::{Admission, Candidate, Chain, Endpoint, Kind, NodeId};
 
 use super::{Members, has_lease_ended};
 use crate::limits::PENDING_JOINS_MAX;
 use crate::members::invites::is_remembered;
 
 impl Members {
+    /// The members that have a record of endpoints.
+    pub fn endpoint_owners<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = NodeId> {
+        let records = registry.of_kind(Kind::Endpoints);
+        let owners = records.map(|record| record.body().owner);
+        owners.filter(|node| self.credentials(node).is_some())
+    }
+
+    /// The DNS names and URLs that a node has published, the preferred one first.
+    #[must_use]
+    pub fn endpoints_of(&self, node: NodeId, registry: &Registry) -> Vec<Endpoint> {
+        let record = registry.get(&Key::only(Kind::Endpoints, node));
+        match record.and_then(|record| record.content(&self.id()).ok()) {
+            Some(Content::Endpoints { endpoints, .. }) => endpoints,
+            _ => vec![],
+        }
+    }
+
     /// The addresses in a node's member record.
     #[must_use]
     pub fn recorded_candidates(&self, node: &NodeId, registry: &Registry) -> Vec<Candidate> {

@@ -46,6 +46,7 @@ impl Members {
         suspended.filter(|claims| self.ledger.has_machine(&claims.node))
     }
 
+    /// The device that a node is for its user, also after new keys.
     pub fn device_of(&self, node: &NodeId) -> Device {
         Device::Machine(self.machine_id(node))
     }

@@ -59,6 +59,7 @@ impl Settings {
         }
     }
 
+    /// Writes them into the files of the policy.
     pub fn write(&self, files: &mut PolicyFiles) {
         files.insert(
             ADMISSION.to_owned(),

@@ -1,5 +1,6 @@
 use super::*;
-use crate::members::found;
+use crate::members::founding::found;
+use component::state::decode;
 use wire::NoisePublicKey;
 
 fn network() -> (Identity, Network) {

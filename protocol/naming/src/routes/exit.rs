@@ -85,6 +85,7 @@ pub struct ExitView {
 }
 
 impl Naming {
+    /// Sets the exits for this machine's internet traffic.
     pub fn handle_exit(&mut self, choice: Option<ExitChoice>, context: Context<'_>) {
         self.subnets.exit_choice = choice;
         self.subnets.exit = None;
@@ -113,7 +114,7 @@ impl Naming {
     }
 
     /// The exits among which [`ExitChoice::Fastest`] chooses.
-    pub fn automatic_exits(&self, members: &Members) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn automatic_exits(&self, members: &Members) -> impl Iterator<Item = NodeId> {
         self.subnets.offers.keys().copied().filter(|node| {
             *node != members.own().node
                 && self.is_usable_exit(node, members)
@@ -137,13 +138,14 @@ impl Naming {
     /// exit wake the node often enough.
     pub fn review_exit_traffic(&mut self, peers: &Peers, now: Instant) {
         let exit = self.subnets.exit.and_then(|node| peers.get(&node));
-        if let Some(exit) = exit.filter(|it| it.shared.has_internet_packet.swap(false, Relaxed)) {
-            self.subnets.exit_traffic = Some((exit.node, now));
+        if let Some(exit) = exit.filter(|it| it.shared().has_internet_packet.swap(false, Relaxed)) {
+            self.subnets.exit_traffic = Some((exit.node(), now));
         }
         let is_old = |(_, at): &mut (NodeId, Instant)| now >= *at + EXIT_TRAFFIC_MEMORY;
         self.subnets.exit_traffic.take_if(is_old);
     }
 
+    /// Sets the exits that the policy denies to this machine.
     pub fn handle_forbidden_exits(&mut self, exits: BTreeSet<NodeId>) {
         self.routes_are_old |= exits != self.subnets.forbidden_exits;
         self.subnets.forbidden_exits = exits;
@@ -169,10 +171,10 @@ impl Naming {
 
         let is_fastest = self.subnets.exit_choice == Some(ExitChoice::Fastest);
         let merit = |peer: &Peer| {
-            let name = context.members.name_of(&peer.node);
-            let is_faulty = self.exit_fault(&peer.node, &name).is_some();
-            let round_trip = peer.paths.expected_round_trip().filter(|_| is_fastest);
-            let is_recovering = self.is_recovering(&peer.node, self.subnets.exit);
+            let name = context.members.name_of(&peer.node());
+            let is_faulty = self.exit_fault(&peer.node(), &name).is_some();
+            let round_trip = peer.expected_round_trip().filter(|_| is_fastest);
+            let is_recovering = self.is_recovering(&peer.node(), self.subnets.exit);
             let doubt = 2 * u8::from(is_faulty) + u8::from(is_recovering);
             (doubt, round_trip.unwrap_or(Duration::ZERO))
         };
@@ -188,13 +190,13 @@ impl Naming {
 
         // Another exit has another public address, which ends all connections.
         let should_stay = |current: &&&Peer| {
-            let is_busy = merit(current).0 == merit(best).0 && !current.paths.is_unused();
+            let is_busy = merit(current).0 == merit(best).0 && !current.is_unused();
             is_fastest && (is_busy || !is_clearly_nearer(merit(best), merit(current)))
         };
         let current = connected
             .iter()
-            .find(|it| Some(it.node) == self.subnets.exit);
-        Some(current.filter(should_stay).unwrap_or(best).node)
+            .find(|it| Some(it.node()) == self.subnets.exit);
+        Some(current.filter(should_stay).unwrap_or(best).node())
     }
 
     fn is_usable_exit(&self, node: &NodeId, members: &Members) -> bool {
@@ -208,7 +210,7 @@ impl Naming {
 
     /// Whether a node has the approval for exits, or needs none.
     pub fn is_approved_exit(&self, node: &NodeId, members: &Members) -> bool {
-        let machine = members.ledger.machine_id(node);
+        let machine = members.ledger().machine_id(node);
         self.subnets.rules.allows_exit(&machine)
     }
 
@@ -246,13 +248,13 @@ impl Naming {
             .filter(|exit| self.is_approved_exit(exit, members))
     }
 
-    pub fn exit(&self, context: Context<'_>) -> Option<ExitView> {
+    pub(crate) fn exit(&self, context: Context<'_>) -> Option<ExitView> {
         self.subnets
             .exit
             .map(|node| self.exit_view(node, true, context))
     }
 
-    pub fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
+    pub(crate) fn exits(&self, context: Context<'_>) -> Vec<ExitView> {
         let own = context.own().node;
         let mut nodes = BTreeSet::from_iter(self.offered_exits().filter(|node| *node != own));
         let candidates = self.exit_candidates(context.members);
@@ -267,7 +269,7 @@ impl Naming {
     }
 
     /// The reason why packets to the internet are being dropped: ours, or those of our users.
-    pub fn exit_problem(&self, context: Context<'_>, now: Instant) -> Option<Problem> {
+    pub(crate) fn exit_problem(&self, context: Context<'_>, now: Instant) -> Option<Problem> {
         let own = context.own();
         if self.subnets.own.iter().any(AdvertisedRoute::is_exit)
             && !self.is_approved_exit(&own.node, context.members)
@@ -312,7 +314,7 @@ impl Naming {
     fn exit_view(&self, node: NodeId, is_candidate: bool, context: Context<'_>) -> ExitView {
         let peer = context.peers.get(&node);
         let is_chosen = self.subnets.exit == Some(node);
-        let is_reached = peer.is_some_and(|peer| peer.is_connected() && !peer.paths.is_overdue());
+        let is_reached = peer.is_some_and(|peer| peer.is_connected() && !peer.is_overdue());
 
         let state = if context.credentials(&node).is_none() {
             ExitState::Gone
@@ -329,7 +331,7 @@ impl Naming {
         };
 
         let has_traffic = self.subnets.exit_traffic.is_some_and(|it| it.0 == node)
-            || peer.is_some_and(|it| it.shared.has_internet_packet.load(Relaxed));
+            || peer.is_some_and(|it| it.shared().has_internet_packet.load(Relaxed));
         let name = context.members.name_of(&node);
         let problem = self.exit_fault(&node, &name);
         ExitView {
@@ -369,7 +371,7 @@ impl Naming {
         let Some(exit) = self.exit_id(context.members) else {
             return;
         };
-        let Some(position) = context.peers.get(&exit).map(|peer| peer.position) else {
+        let Some(position) = context.peers.get(&exit).map(|peer| peer.position()) else {
             return;
         };
         let ByFamily { v4, v6 } = self.families_of(&exit);

@@ -10,6 +10,7 @@ use wire::record::{Content, FaultCause, ForwardingFault, Key, ROUTE_OFFERS_MAX};
 use wire::{Kind, Name, NodeId, Record};
 
 impl Naming {
+    /// Sets the advertised routes that this machine cannot forward.
     pub fn handle_own_faults(&mut self, mut faults: Vec<ForwardingFault>, context: Context<'_>) {
         faults.sort_unstable();
         faults.truncate(ROUTE_OFFERS_MAX);
@@ -104,7 +105,7 @@ impl Naming {
 
     /// One problem for each router in use that has a fault, and for each of our own missing routes.
     /// The host reports our other faults.
-    pub fn fault_problems(&self, context: Context<'_>) -> Vec<Problem> {
+    pub(crate) fn fault_problems(&self, context: Context<'_>) -> Vec<Problem> {
         let mut problems = vec![];
         for (prefix, state) in &self.subnets.states {
             if let RouteState::Active(node) = state {

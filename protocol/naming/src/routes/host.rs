@@ -81,7 +81,7 @@ pub struct HostAddresses {
 }
 
 impl Naming {
-    pub fn host_addresses(&self, claims: &Claims) -> HostAddresses {
+    pub(crate) fn host_addresses(&self, claims: &Claims) -> HostAddresses {
         let consent = &self.subnets.consent;
         let v6 = IpNet::new_assert(
             claims.ipv6().into(),
@@ -252,7 +252,7 @@ impl Naming {
     /// Whether a datagram to this address would travel through the mesh that it is supposed to
     /// carry, or the address is this machine's in another mesh. An address in the mesh's range may
     /// also belong to a host on the local network, for example in a hotel that uses the same range.
-    pub fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
+    pub(crate) fn is_inside(&self, address: SocketAddr, members: &Members) -> bool {
         let ip = address.ip();
         let consent = &self.subnets.consent;
         let is_nearby = || {
@@ -270,7 +270,7 @@ impl Naming {
     }
 
     /// The problem if the mesh overlaps with a network of this machine, or with the internet.
-    pub fn range_problem(&self, members: &Members) -> Option<Problem> {
+    pub(crate) fn range_problem(&self, members: &Members) -> Option<Problem> {
         let consent = &self.subnets.consent;
         let ranges = members.own().network_prefixes();
         let overlap_with = |others: &[IpNet]| {

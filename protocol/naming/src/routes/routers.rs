@@ -74,20 +74,21 @@ impl Naming {
         let mut wanted = BTreeSet::new();
         for (prefix, current) in self.active() {
             let carrier = context.peers.get(&current);
-            let is_in_use = carrier.is_some_and(|it| it.is_connected() && !it.paths.is_unused());
+            let is_in_use = carrier.is_some_and(|it| it.is_connected() && !it.is_unused());
 
-            let place = |node| {
+            let place = |node: &NodeId| {
                 self.rank(prefix, node, context.members)
                     .unwrap_or(usize::MAX)
             };
-            let is_better = |node| place(node) < place(&current);
-            let has_fault = |node| self.fault(node, prefix).is_some();
-            let should_take_over =
-                |node| !has_fault(node) && (has_fault(&current) || (is_in_use && is_better(node)));
+            let is_better = |node: &NodeId| place(node) < place(&current);
+            let has_fault = |node: &NodeId| self.fault(node, prefix).is_some();
+            let should_take_over = |node: &NodeId| {
+                !has_fault(node) && (has_fault(&current) || (is_in_use && is_better(node)))
+            };
 
             for peer in self.routers_of(prefix, context) {
-                if peer.connect_state == ConnectState::Idle && should_take_over(&peer.node) {
-                    wanted.insert(peer.node);
+                if peer.connect_state() == ConnectState::Idle && should_take_over(&peer.node()) {
+                    wanted.insert(peer.node());
                 }
             }
         }
@@ -124,24 +125,24 @@ impl Naming {
         context: Context<'_>,
     ) -> Option<NodeId> {
         let routers = || self.routers_of(prefix, context);
-        let is_steady = |peer: &&Peer| !self.is_recovering(&peer.node, current);
+        let is_steady = |peer: &&Peer| !self.is_recovering(&peer.node(), current);
         let ranked = routers().filter(is_steady).filter_map(|peer| {
             Some((
-                self.working_rank(prefix, &peer.node, context.members)?,
-                peer.node,
+                self.working_rank(prefix, &peer.node(), context.members)?,
+                peer.node(),
             ))
         });
         if let Some((_, first)) = ranked.min() {
             return Some(first);
         }
 
-        let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node, prefix).is_some());
-        let best = routers().min_by_key(|peer| (nearness(peer), peer.node))?;
-        match routers().find(|peer| Some(peer.node) == current) {
+        let nearness = |peer: &Peer| nearness(peer, self.fault(&peer.node(), prefix).is_some());
+        let best = routers().min_by_key(|peer| (nearness(peer), peer.node()))?;
+        match routers().find(|peer| Some(peer.node()) == current) {
             Some(current) if !is_clearly_nearer(nearness(best), nearness(current)) => {
-                Some(current.node)
+                Some(current.node())
             }
-            Some(_) | None => Some(best.node),
+            Some(_) | None => Some(best.node()),
         }
     }
 
@@ -153,7 +154,7 @@ impl Naming {
 
     /// The place of a node among the routers that admins prefer for a prefix.
     pub(super) fn rank(&self, prefix: &IpNet, node: &NodeId, members: &Members) -> Option<usize> {
-        let machine = members.ledger.machine_id(node);
+        let machine = members.ledger().machine_id(node);
         self.subnets.rules.rank(prefix, &machine)
     }
 
@@ -170,7 +171,9 @@ impl Naming {
         let role = |(subnet, current): (&IpNet, NodeId)| {
             let prefix = subnet.to_string();
             let name_of = |router| context.members.name_of(&router).to_string();
-            let is_router = self.routers_of(subnet, context).any(|it| it.node == *node);
+            let is_router = self
+                .routers_of(subnet, context)
+                .any(|it| it.node() == *node);
             let is_ranked = self.working_rank(subnet, node, context.members).is_some();
 
             is_router.then(|| {
@@ -201,13 +204,13 @@ impl RouteState {
 /// trip. A fault may affect only some packets, so it is better than a router that may be switched
 /// off.
 fn nearness(peer: &Peer, has_fault: bool) -> (u8, Duration) {
-    let certainty = match peer.connect_state {
-        _ if peer.is_connected() && !peer.paths.is_overdue() => u8::from(has_fault),
+    let certainty = match peer.connect_state() {
+        _ if peer.is_connected() && !peer.is_overdue() => u8::from(has_fault),
         ConnectState::Idle => 2,
         _ if peer.is_connected() => 3,
         ConnectState::Established | ConnectState::Handshaking { .. } => 4,
     };
-    (certainty, peer.paths.round_trip().unwrap_or(Duration::MAX))
+    (certainty, peer.round_trip().unwrap_or(Duration::MAX))
 }
 
 /// Whether a router is nearer by more than the usual variation of round trips.

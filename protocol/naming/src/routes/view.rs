@@ -42,7 +42,7 @@ pub struct RouterView {
 }
 
 impl Naming {
-    pub fn routes(&self, members: &Members) -> Vec<RouteView> {
+    pub(crate) fn routes(&self, members: &Members) -> Vec<RouteView> {
         let mut views = BTreeMap::<IpNet, Vec<RouterView>>::new();
         let approved = members.with(Property::Prefixes).map(|claims| claims.node);
         let nodes: BTreeSet<NodeId> = approved
@@ -57,7 +57,7 @@ impl Naming {
             let prefixes: BTreeSet<IpNet> = offered.chain(claims.routed_prefixes()).collect();
             for prefix in prefixes {
                 let is_approved = claims.prefixes.contains(&prefix);
-                let machine = members.ledger.machine_id(&claims.node);
+                let machine = members.ledger().machine_id(&claims.node);
                 views.entry(prefix).or_default().push(RouterView {
                     node: claims.node,
                     name: claims.name.clone(),
@@ -90,10 +90,10 @@ impl Naming {
 
     /// One problem for each subnet around this machine that it cannot reach, because no router
     /// answers or the machine does not accept it.
-    pub fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
+    pub(crate) fn lost_surroundings(&self, context: Context<'_>) -> Vec<Problem> {
         let is_silent = |node: &NodeId| {
             context.peers.get(node).is_some_and(|peer| {
-                !peer.is_connected() && peer.connect_state != ConnectState::Idle
+                !peer.is_connected() && peer.connect_state() != ConnectState::Idle
             })
         };
         let is_lost = |(prefix, state): &(&IpNet, &RouteState)| match state {
@@ -123,7 +123,7 @@ impl Naming {
     }
 
     /// One problem for each approved prefix that is rejected, unless the owner does not want it.
-    pub fn refused_routes(&self, context: Context<'_>) -> Vec<Problem> {
+    pub(crate) fn refused_routes(&self, context: Context<'_>) -> Vec<Problem> {
         self.subnets
             .states
             .iter()
@@ -163,7 +163,7 @@ impl Naming {
         let is_local = |ip| local.iter().any(|network| network.contains(&ip));
         match peer
             .filter(|it| it.is_connected())
-            .and_then(|it| it.paths.primary())
+            .and_then(|it| it.primary())
         {
             Some(nat::Remote::Udp { address, .. }) => {
                 wire::address::is_internet(address.ip()) && !is_local(address.ip())

@@ -1,12 +1,12 @@
 //! The public functions for HTTPS certificates.
 
 use crate::Node;
-use crate::limits::{ADMIN_DAYS_DEFAULT, ADMIN_DAYS_MIN};
-use certificates::limits::ADMIN_DAYS_MAX;
-use certificates::{Certificate, Certificates, SavedCertificates};
+use crate::limits::ADMIN_DAYS_MIN;
+use certificates::{Certificates, SavedCertificates};
 use component::CommandError;
-use ledger::{AuthorityTerms, Note};
-use problem::{CertificateError, Problem};
+use ledger::AuthorityTerms;
+use membership::limits::{ADMIN_DAYS_DEFAULT, ADMIN_DAYS_MAX};
+use problem::CertificateError;
 use std::time::Instant;
 use wire::Name;
 
@@ -15,19 +15,13 @@ pub struct CertificatesCommands<'a> {
     pub(crate) node: &'a mut Node,
 }
 
-/// The queries for HTTPS certificates, from [`Node::certificates`].
-#[derive(Clone, Copy)]
-pub struct CertificatesQueries<'a> {
-    pub(crate) node: &'a Node,
-}
-
 impl CertificatesCommands<'_> {
     /// Starts to request and issue certificates for the zone `NETWORK.suffix`. Before this call,
     /// the Node ignores all messages about them.
     pub fn start_certificates(&mut self, suffix: &str, saved: SavedCertificates, now: Instant) {
         let zone = format!(
             "{}.{}",
-            self.node.members().network.name,
+            self.node.members().network().name,
             suffix.trim_end_matches('.')
         );
         let root = *self.node.members().credential().root();
@@ -44,7 +38,7 @@ impl CertificatesCommands<'_> {
     /// Applies a changed suffix. The certificates for the former zone are dropped.
     pub fn handle_suffix(&mut self, suffix: &str, now: Instant) {
         if let Some(certificates) = &self.node.certificates {
-            self.start_certificates(suffix, certificates.store.saved.clone(), now);
+            self.start_certificates(suffix, certificates.saved().clone(), now);
         }
     }
 
@@ -81,13 +75,25 @@ impl CertificatesCommands<'_> {
         admin_days: Option<u16>,
         now: Instant,
     ) -> Result<(), CommandError> {
-        let chosen = self.node.members().ledger.verdict().authority;
+        let chosen = self.node.members().ledger().verdict().authority;
         let earlier_days = chosen.map_or(ADMIN_DAYS_DEFAULT, |terms| terms.admin_days);
         let terms = AuthorityTerms {
             generation: chosen.map_or(0, |terms| terms.generation).saturating_add(1),
             admin_days: admin_days.unwrap_or(earlier_days),
         };
         self.decide(terms, ADMIN_DAYS_MIN, now)
+    }
+
+    /// Erases the root key from this machine, after it has renewed the certificates of admins.
+    ///
+    /// # Errors
+    /// [`CommandError::NoRootKeyStored`], and [`CommandError::NoRootCopy`] unless a copy was printed.
+    pub fn erase_root_key(&mut self, now: Instant) -> Result<(), CommandError> {
+        self.node.renew_intermediates(now);
+        self.node.membership_mut().command(
+            |membership, context| membership.erase_root_key(context),
+            now,
+        )
     }
 
     /// Lets admins certify for longer under the present CA.
@@ -113,123 +119,13 @@ impl CertificatesCommands<'_> {
         if !(least..=most).contains(&terms.admin_days) {
             return Err(CommandError::AdminDays { least, most });
         }
-        self.node.must_have_root_key()?;
+        self.node.membership().must_have_root_key()?;
 
-        self.node.command(
+        self.node.membership_mut().command(
             |membership, context| membership.set_authority(terms, context),
             now,
         )?;
         self.node.renew_intermediates(now);
         Ok(())
-    }
-}
-
-impl<'a> CertificatesQueries<'a> {
-    /// The generation of the CA, and how long admins may certify.
-    #[must_use]
-    pub fn authority_terms(self) -> AuthorityTerms {
-        let ledger = &self.node.members().ledger;
-        let admin_days = if ledger.has_inheritance() {
-            ADMIN_DAYS_MAX
-        } else {
-            ADMIN_DAYS_DEFAULT
-        };
-        ledger.verdict().authority.unwrap_or(AuthorityTerms {
-            generation: 0,
-            admin_days,
-        })
-    }
-
-    /// The zone of the certificates, such as `home.internal`; empty before
-    /// [`crate::commands::certificates::CertificatesCommands::start_certificates`].
-    #[must_use]
-    pub fn certificate_zone(self) -> &'a str {
-        self.node
-            .certificates
-            .as_ref()
-            .map_or("", |certificates| &certificates.store.zone)
-    }
-
-    /// Checks whether admins issue certificates to this node at all.
-    ///
-    /// # Errors
-    /// [`CertificateError::NotAdmitted`].
-    pub fn may_have_certificates(self) -> Result<(), CertificateError> {
-        if self.node.claims().roles.is_public() {
-            Err(CertificateError::NotAdmitted)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// The latest certificate of a name. It may have expired, or this machine's clock may be wrong.
-    #[must_use]
-    pub fn latest_certificate(self, name: &Name) -> Option<Certificate> {
-        self.node.certificates.as_ref()?.store.certificate(name)
-    }
-
-    /// The certificate of a name, if it is valid.
-    ///
-    /// # Errors
-    /// The reason why there is none.
-    pub fn certificate(self, name: &Name, now: Instant) -> Result<Certificate, CertificateError> {
-        let certificates = self
-            .node
-            .certificates
-            .as_ref()
-            .ok_or(CertificateError::Unanswered)?;
-        let store = &certificates.store;
-        if let Some(certificate) = store.certificate(name)
-            && store.is_valid(name, self.node.today(now))
-        {
-            return Ok(certificate);
-        }
-
-        Err(self
-            .node
-            .read_context(|context| certificates.why_missing(Some(name), context), now))
-    }
-
-    /// The CA's certificate in DER. The root key has signed it, and it permits only
-    /// [`crate::commands::certificates::CertificatesQueries::certificate_zone`].
-    ///
-    /// # Errors
-    /// The reason why this node does not have it.
-    pub fn authority(self, now: Instant) -> Result<Vec<u8>, CertificateError> {
-        let certificates = self
-            .node
-            .certificates
-            .as_ref()
-            .ok_or(CertificateError::Unanswered)?;
-        let reason = || {
-            self.node
-                .read_context(|context| certificates.why_missing(None, context), now)
-        };
-        certificates.store.authority().ok_or_else(reason)
-    }
-
-    /// One problem for each certificate that is missing or expires soon.
-    #[must_use]
-    pub fn certificate_problems(self, now: Instant) -> Vec<Problem> {
-        let Some(certificates) = &self.node.certificates else {
-            return vec![];
-        };
-        let mut problems = self
-            .node
-            .read_context(|context| certificates.problems(context, now), now);
-
-        let days = self
-            .node
-            .read_context(|context| certificates.days_until_root_key(context), now);
-        let days = days.filter(|_| self.node.membership.is_admin() && self.needs_paper_key());
-        problems.extend(days.map(|days| Problem::RootKeyNeeded { days }));
-        problems
-    }
-
-    /// Whether the network uses HTTPS, and no machine stores the root key.
-    fn needs_paper_key(self) -> bool {
-        let ledger = &self.node.members().ledger;
-        let is_certified = |(_, note)| matches!(note, Note::Certified { .. });
-        self.node.root_key_holder().is_none() && ledger.notes().any(is_certified)
     }
 }

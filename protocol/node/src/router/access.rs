@@ -1,52 +1,77 @@
 //! Connects access with the other components.
 
+use crate::components::naming_context;
 use crate::{Node, Output};
-use access::{Placement, add_named_services, period_of_former_names};
+use access::{Placement, PolicyView, add_named_services, period_of_former_names};
 use component::state::StateFile;
 use fastpath::Tables;
+use membership::PROVISIONAL_OFF;
 use overlay::Io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
-use wire::NodeId;
 use wire::icmp::Unreachable;
+use wire::record::Key;
+use wire::{Kind, NodeId};
 
 impl Node {
     /// Applies new versions of the policy, and does what is due.
     pub(crate) fn run_access(&mut self, now: Instant) {
-        let was_broadcast_on = self.broadcast().is_broadcast_on();
+        let was_broadcast_on = self.access().is_broadcast_on();
         let has_changed = self.access.handle_versions(self.membership.members(), now);
         if has_changed {
             self.tables.outdate();
-            self.access_mut().report_policy(now);
+            self.report_policy(now);
             self.reserve_policy_names();
             if let Some(files) = &self.access.policy().files {
                 self.naming
                     .handle_route_rules(policy::routes::Rules::read(files));
                 let settings = policy::sso::Settings::read(files);
-                self.logins_mut().handle_settings(settings);
+                self.users_mut().handle_login_settings(settings, now);
             }
             if let Some(files) = &self.access().policy().files
                 && self.members().is_open()
             {
                 self.membership
                     .handle_settings(membership::open::Settings::read(files));
-                self.peering.connections.handle_change(now);
+                self.peering.review_connections(now);
             }
         }
 
-        if self.broadcast().is_broadcast_on() != was_broadcast_on {
+        if self.access().is_broadcast_on() != was_broadcast_on {
             self.naming.outdate_routes();
         }
 
+        let files = self.access.policy().files.as_ref();
+        let allows_provisional = files.map(|it| !it.contains_key(PROVISIONAL_OFF));
         self.membership
-            .handle_provisional_setting(self.allows_provisional().ok());
+            .handle_provisional_setting(allows_provisional);
         self.store_policy_number(now);
 
         if self.access.handle_timeout(self.clock.last_set_s(), now) {
-            self.transport
-                .peers
+            self.peering
+                .peers()
                 .values()
-                .for_each(|peer| peer.shared.rejections.store(0, Relaxed));
+                .for_each(|peer| peer.shared().rejections.store(0, Relaxed));
+        }
+    }
+
+    /// Publishes our report if it has changed.
+    pub(crate) fn report_policy(&mut self, now: Instant) {
+        if let Some(content) = self.access().unpublished_report() {
+            let key = Key::only(Kind::PolicyReport, self.identity.node());
+            self.publish_record(&content, &key, None, now);
+        }
+    }
+
+    /// Sends the staged broadcasts to the receivers that have a session.
+    pub(crate) fn send_broadcasts(&mut self, now: Instant) {
+        if self.access.has_staged_broadcasts() {
+            self.publish_tables(now);
+            let released = self
+                .access
+                .release_broadcasts(self.tables.routes(), &self.peering, now);
+            let copies = |(packet, peers)| Output::Broadcast { packet, peers };
+            self.outputs.extend(released.into_iter().map(copies));
         }
     }
 
@@ -63,15 +88,15 @@ impl Node {
 
     fn store_policy_number(&mut self, now: Instant) {
         let members = self.members();
-        let is_settled = !self.access.policy().is_outdated && !members.ledger.has_unsaved();
-        if !is_settled || self.access.required() == members.network.policy_number {
+        let is_settled = !self.access.policy().is_outdated && !members.ledger().has_unsaved();
+        if !is_settled || self.access.required() == members.network().policy_number {
             return;
         }
 
         // In this order, so that a crash does not leave us waiting for a version that is not on
         // disk.
         for file in [StateFile::Ledger, StateFile::Records] {
-            if self.files.due.contains_key(&file) {
+            if self.files.is_due(file) {
                 self.write_file(file, now);
             }
         }
@@ -112,7 +137,11 @@ impl Node {
                 &mut self.random,
             );
             // Reservations depend on the grants in the new table.
-            self.naming_mut().reserve_names();
+            if let Some(table) = self.access.table() {
+                let PolicyView { document, dns, .. } = self.access.policy();
+                self.naming
+                    .reserve_names(table, document, dns, naming_context!(self));
+            }
         }
 
         let table = self.access.table();
@@ -124,7 +153,7 @@ impl Node {
         let forbidden = self.naming.offered_exits().filter(is_forbidden).collect();
         self.naming.handle_forbidden_exits(forbidden);
 
-        let peers = &self.transport.peers;
+        let peers = self.peering.peers();
         // Rego documents are evaluated for the peers that have a session.
         self.access.handle_sessions(|| {
             let sessions = tables.sessions.iter().flatten();

@@ -1,9 +1,7 @@
-//! Connects certificates with the other components: provides its context, and carries out its
-//! outputs.
+//! Passes inputs to certificates, and carries out their outputs.
 
 use crate::{Node, Output};
-use certificates::x509::DAY_S;
-use certificates::{Certificates, CertificatesOutput, Context};
+use certificates::{Certificates, CertificatesOutput};
 use component::Event;
 use component::state::StateFile;
 use fastpath::DropReason;
@@ -32,7 +30,7 @@ impl Node {
         if self
             .certificates
             .as_ref()
-            .is_some_and(|certificates| now >= certificates.next_round)
+            .is_some_and(|certificates| now >= certificates.deadline())
         {
             self.with_certificates(
                 |certificates, context| certificates.handle_timeout(context, now),
@@ -54,38 +52,6 @@ impl Node {
         if is_accepted == Some(false) {
             self.drops.count(DropReason::Control);
         }
-    }
-
-    /// Passes an input to certificates, and carries out its outputs.
-    pub(crate) fn with_certificates<T>(
-        &mut self,
-        input: impl FnOnce(&mut Certificates, &Context<'_>) -> T,
-        now: Instant,
-    ) -> Option<T> {
-        let mut certificates = self.certificates.take()?;
-        let generation = self.certificates().authority_terms().generation;
-        if certificates.store.discard_before(generation) {
-            self.files.write_by(StateFile::Certificates, now);
-        }
-
-        let result = self.read_context(|context| input(&mut certificates, context), now);
-        self.certificates = Some(certificates);
-        self.route(now);
-        Some(result)
-    }
-
-    pub(crate) fn read_context<T>(&self, read: impl FnOnce(&Context<'_>) -> T, now: Instant) -> T {
-        read(&Context {
-            members: self.members(),
-            is_revoked: self.membership.is_revoked(),
-            root: self.membership.root_key_for_duties(now),
-            naming: &self.naming,
-            peers: &self.transport.peers,
-            known: self.directory.known_shard(),
-            was_asked: &|name| self.directory.was_asked(name, now),
-            terms: self.certificates().authority_terms(),
-            today: self.today(now),
-        })
     }
 
     pub(super) fn route_certificates(&mut self, output: CertificatesOutput, now: Instant) {
@@ -112,13 +78,5 @@ impl Node {
                 .outputs
                 .push_back(Output::Event(Event::Certified(name))),
         }
-    }
-
-    /// This machine's own clock, in days since 1970.
-    pub(crate) fn today(&self, now: Instant) -> u32 {
-        // No certificate begins after day 65535, so later days need not be told apart.
-        u16::try_from(self.clock.system_s(now) / DAY_S)
-            .unwrap_or(u16::MAX)
-            .into()
     }
 }

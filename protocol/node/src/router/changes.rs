@@ -13,7 +13,6 @@ use component::Event;
 use component::state::StateFile;
 use membership::Property;
 use membership::limits::PERSIST_DELAY;
-use overlay::{Peering, Roster, is_always_peer};
 
 /// The records that only a member may have. Nodes that have learnt of its removal first never had
 /// them, so records would differ forever.
@@ -54,8 +53,8 @@ impl Node {
         }
 
         self.review_size(now);
-        let peers = &self.transport.peers;
-        if peers.is_partial
+        let peers = self.peering.peers();
+        if peers.is_partial()
             && !changes.offices
             && !changes.nodes.iter().any(|it| peers.contains_key(it))
         {
@@ -95,12 +94,12 @@ impl Node {
             now,
         );
         let is_partial = !self.members().is_small();
-        if std::mem::replace(&mut self.transport.peers.is_partial, is_partial) == is_partial {
+        if !self.peering.handle_size(is_partial) {
             return;
         }
 
         self.directory.handle_size(is_partial, now);
-        self.peering.connections.handle_change(now);
+        self.peering.review_connections(now);
         self.naming.outdate_routes();
         if !is_partial {
             self.refresh_peers(now);
@@ -116,18 +115,13 @@ impl Node {
 
         let is_postponed = self.membership.is_eviction_postponed(&node);
         let is_blocked = is_postponed || self.members().is_suspended(&node);
-        if let Some(peer) = self.transport.peers.get_mut(&node) {
-            let was_postponed = std::mem::replace(&mut peer.awaits_eviction, is_postponed);
-            if was_postponed && !is_postponed && self.members().is_former(&node) {
-                // It learns of its revocation from the refusal of its next handshake.
-                self.send(&node, &Message::Close, now);
-            }
-            if is_blocked {
-                self.with_peering(
-                    |_, context| Peering::stop_relaying_for(node, context.transport, now),
-                    now,
-                );
-            }
+        let was_postponed = self.peering.postpone_eviction(&node, is_postponed);
+        if was_postponed && !is_postponed && self.members().is_former(&node) {
+            // It learns of its revocation from the refusal of its next handshake.
+            self.send(&node, &Message::Close, now);
+        }
+        if is_blocked && self.peering.peers().contains_key(&node) {
+            self.peering.stop_relaying_for(node, now);
         }
 
         if !self.members().is_former(&node) {
@@ -147,26 +141,19 @@ impl Node {
 
     /// Makes a member a peer if it must always be one.
     pub(crate) fn review_peer(&mut self, node: NodeId, now: Instant) {
-        if is_always_peer(&node, self.members(), &self.directory, &self.naming) {
-            self.add_peer(node, now);
-        }
+        self.with_peering(|peering| peering.review_member(node, now), now);
         self.report_listing(node, now);
     }
 
     /// Makes a node a peer, unless it is unknown or refused.
     pub(crate) fn add_peer(&mut self, node: NodeId, now: Instant) {
-        if !self.transport.peers.contains_key(&node) {
-            self.with_peering(
-                |peering, context| peering.roster.handle_demand(node, context, now),
-                now,
-            );
-        }
+        self.with_peering(|peering| peering.add_peer(node, now), now);
     }
 
     /// Starts a handshake with a member, and keeps the session for a while.
     pub(crate) fn need_session(&mut self, node: NodeId, now: Instant) {
         self.add_peer(node, now);
-        self.transport.peers.need_session(&node, now);
+        self.peering.need_session(&node, now);
     }
 
     /// Handles the addresses in a node's member record.
@@ -179,7 +166,7 @@ impl Node {
         self.review_size(now);
         self.review_peer(node, now);
         self.with_peering(
-            |_, context| Roster::handle_announcement(node, candidates, context, now),
+            |peering| peering.handle_announcement(node, candidates, now),
             now,
         );
         if node != self.identity.node() && self.members().is_listed(&node) {
@@ -192,19 +179,16 @@ impl Node {
         for kind in OF_MEMBERS {
             self.directory.forget_owner(kind, node);
         }
-        self.sightings.needs_review = true;
-        self.peering.link_states.forget(node);
+        self.sightings.outdate();
+        self.peering.forget_link_state(node);
         self.forget_offers(node, now);
     }
 
     /// Ends the sessions with a node that is refused.
     fn evict(&mut self, node: NodeId, now: Instant) {
         self.membership.handle_refused(&node);
-        if self.peering.roster.has_met(&node, &self.transport.peers) {
-            self.with_peering(
-                |peering, context| peering.forget_peer(&node, context.transport, now),
-                now,
-            );
+        if self.peering.has_met(&node) {
+            self.forget_peer(&node, now);
             let name = self.name_of(&node);
             self.outputs
                 .push_back(Output::Event(Event::Revoked(node, name)));
@@ -228,7 +212,7 @@ impl Node {
             .chain(&node)
             .is_none_or(|it| members.keeps_member_record(it));
         // Without the credential, we could no longer tell that we must evict a peer.
-        if !is_kept && !self.transport.peers.contains_key(&node) {
+        if !is_kept && !self.peering.peers().contains_key(&node) {
             self.directory.forget_owner(Kind::Member, node);
             self.files.write_by(StateFile::Records, now + PERSIST_DELAY);
             self.with_membership(|membership, _| membership.forget_credential(&node), now);

@@ -3,10 +3,9 @@
 
 use crate::{Node, Output};
 use component::state::StateFile;
+use directory::DirectoryOutput;
 use directory::limits::LEASES_DELAY;
-use directory::{Context, Directory, DirectoryOutput};
 use ed25519_dalek::SigningKey;
-use keys::Random;
 use overlay::Peer;
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -14,48 +13,21 @@ use wire::NodeId;
 use wire::record::{Content, Key};
 
 impl Node {
-    /// Passes an input to the directory, and carries out its outputs.
-    pub(crate) fn with_directory<T>(
-        &mut self,
-        input: impl FnOnce(&mut Directory, &Context<'_>) -> T,
-        now: Instant,
-    ) -> T {
-        self.call_directory(|directory, context, _| input(directory, context), now)
-    }
-
     /// Lets the directory doze while this machine is idle on a metered link.
     pub(super) fn review_dozing(&mut self, now: Instant) {
         // Packets for a machine that is off count too: its name may be outdated.
-        let is_needed = |peer: &Peer| peer.keep_reason.is_needed(now);
+        let is_needed = |peer: &Peer| peer.is_needed(now);
         let is_metered = self.directory.is_metered(&self.identity.node());
-        let may_doze = is_metered && !self.transport.peers.values().any(is_needed);
+        let may_doze = is_metered && !self.peering.peers().values().any(is_needed);
         self.with_directory(
             |directory, context| directory.review_dozing(may_doze, context, now),
             now,
         );
     }
 
-    pub(crate) fn call_directory<T>(
-        &mut self,
-        input: impl FnOnce(&mut Directory, &Context<'_>, &mut Random) -> T,
-        now: Instant,
-    ) -> T {
-        self.report_connections();
-        let context = Context {
-            members: self.membership.members(),
-            is_revoked: self.membership.is_revoked(),
-            own_services: &|| self.naming.own_names(),
-            network_s: self.clock.network_s(now),
-            system_s: self.clock.system_s(now),
-        };
-        let result = input(&mut self.directory, &context, &mut self.random);
-        self.route(now);
-        result
-    }
-
     /// Reports connections that may have changed to the directory.
     pub(crate) fn report_connections(&mut self) {
-        for (node, connection) in self.transport.peers.take_connections() {
+        for (node, connection) in self.peering.take_connections() {
             self.directory.handle_connection(&node, connection);
         }
     }
@@ -88,20 +60,20 @@ impl Node {
             DirectoryOutput::WriteAppRecords { is_changed } => {
                 // After a failed write, the caller must not be told that an unchanged record is
                 // safe.
-                if is_changed || self.files.due.contains_key(&StateFile::AppRecords) {
+                if is_changed || self.files.is_due(StateFile::AppRecords) {
                     self.write_file(StateFile::AppRecords, now);
                 }
             }
             DirectoryOutput::NeedSession(node) => {
                 self.add_peer(node, now);
-                self.transport.peers.need_connection(&node, now);
+                self.peering.need_connection(&node, now);
             }
             DirectoryOutput::NeedNeighbour(node) => {
                 self.add_peer(node, now);
-                self.transport.peers.need_neighbour(&node, now);
+                self.peering.need_neighbour(&node, now);
             }
-            DirectoryOutput::LinkStateDropped(node) => self.peering.link_states.forget(node),
-            DirectoryOutput::ConnectionsChanged => self.peering.connections.handle_change(now),
+            DirectoryOutput::LinkStateDropped(node) => self.peering.forget_link_state(node),
+            DirectoryOutput::ConnectionsChanged => self.peering.review_connections(now),
             DirectoryOutput::KnownShardChanged => {
                 if self.directory.known_shard() != self.naming.zone().known {
                     self.naming.outdate_zone();
@@ -138,7 +110,7 @@ impl Node {
             },
             now,
         );
-        self.peering_mut().publish_ipv4_only(now);
+        self.peering_mut().publish_ipv4_only();
     }
 
     /// Tells the directory that a node's standing may have changed.

@@ -9,6 +9,7 @@
 use crate::limits::{PERSIST_RETRY, REWRITE_BYTES_PER_SECOND, REWRITE_PAUSE_MAX};
 use crate::{Node, Output, Params};
 use component::state::{self, StateFile};
+use component::{WaitReason, due};
 use directory::state::{Leases, encode_leases};
 use ledger::{Ledger, StoredLedger};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use zeroize::Zeroizing;
 #[derive(Debug)]
 pub(crate) struct StateFiles {
     /// When to write each of them.
-    pub(crate) due: BTreeMap<StateFile, Instant>,
+    due: BTreeMap<StateFile, Instant>,
     /// When the pause after the latest replacement of each file ends.
     pauses: BTreeMap<StateFile, Instant>,
     /// Ticket of the latest write of each file.
@@ -55,6 +56,15 @@ impl StateFiles {
             has_loss: ledger.is_in_doubt(),
             record_items: params.records.items,
         }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<(Instant, WaitReason)> {
+        due(self.due.values().min().copied(), WaitReason::Persist)
+    }
+
+    /// Whether a file has changes that wait for their write.
+    pub(crate) fn is_due(&self, file: StateFile) -> bool {
+        self.due.contains_key(&file)
     }
 
     fn size_of(&self, file: StateFile) -> usize {
@@ -140,9 +150,9 @@ impl Node {
         let bytes = match file {
             StateFile::Records => return self.write_records(),
             StateFile::Ledger => return self.write_ledger(),
-            StateFile::Contacts => self.transport.peers.encoded_contacts(self.members()),
-            StateFile::Network => self.members().network.encode(),
-            StateFile::Invites => state::encode(&self.membership.invites()),
+            StateFile::Contacts => self.peering.peers().encoded_contacts(self.members()),
+            StateFile::Network => self.members().network().encode(),
+            StateFile::Invites => state::encode(&self.membership.issued_invites()),
             StateFile::Legacy => state::encode(self.members().legacy()),
             StateFile::Services => self.naming.encode_services(),
             StateFile::Guests => self.naming.encode_guests(),
@@ -155,9 +165,9 @@ impl Node {
             }
             StateFile::AppRecords => self.directory.encoded_app_records(),
             StateFile::LastSeen => self.presence_mut().encode_last_seen(now),
-            StateFile::Logins => self.logins().encode_sessions(),
+            StateFile::Logins => self.users().encode_sessions(),
             StateFile::Certificates => match &self.certificates {
-                Some(certificates) => state::encode(&certificates.store.saved),
+                Some(certificates) => state::encode(certificates.saved()),
                 None => return,
             },
             // Only the daemon writes it.
@@ -171,7 +181,7 @@ impl Node {
     }
 
     fn write_ledger(&mut self) {
-        let ledger = &self.membership.members().ledger;
+        let ledger = self.membership.members().ledger();
         let has_loss = std::mem::replace(&mut self.files.has_loss, ledger.is_in_doubt());
         let offset = if has_loss == ledger.is_in_doubt() {
             self.files.size_of(StateFile::Ledger)

@@ -1,56 +1,22 @@
-//! Connects membership with the other components: provides its context, and carries out its
-//! outputs.
+//! Carries out the outputs of membership.
 
 use crate::{Node, Output};
 use component::Event;
 use component::state::StateFile;
 use fastpath::DropReason;
 use membership::limits::{ENROLMENT_LIFE, PERSIST_DELAY};
-use membership::{Context, Members, Membership, MembershipOutput};
+use membership::{Members, MembershipOutput};
 use nat::Remote;
-use overlay::wake_connected;
 use std::time::Instant;
 use wire::datagram::Enrolment;
 use wire::{Candidate, Chain, Name, NodeId, NoisePublicKey};
 
 impl Node {
-    /// Passes an input to membership, and carries out its outputs.
-    pub(crate) fn with_membership<T>(
-        &mut self,
-        input: impl FnOnce(&mut Membership, &mut Context<'_>) -> T,
-        now: Instant,
-    ) -> T {
-        let mut context = Context {
-            identity: &self.identity,
-            registry: self.directory.registry(),
-            naming: &self.naming,
-            peers: &self.transport.peers,
-            topology: self.peering.link_states.topology(),
-            candidates: &self.peering.reachability().advertised,
-            limiter: &self.peering.responder.limiter,
-            now,
-            network_s: self.clock.network_s(now),
-            system_s: self.clock.system_s(now),
-            random: &mut self.random,
-        };
-        let result = input(&mut self.membership, &mut context);
-        self.membership.settle(&context);
-        self.route(now);
-        result
-    }
-
     pub(super) fn route_membership(&mut self, output: MembershipOutput, now: Instant) {
         match output {
             MembershipOutput::Send { to, message } => self.send(&to, &message, now),
-            MembershipOutput::SendSecret { to, message } => {
-                self.with_peering(
-                    |_, context| context.transport.send_secret(&to, &message),
-                    now,
-                );
-            }
-            MembershipOutput::Transmit { remote, bytes } => {
-                self.with_peering(|_, context| context.transport.transmit(remote, bytes), now);
-            }
+            MembershipOutput::SendSecret { to, message } => self.peering.send_secret(&to, &message),
+            MembershipOutput::Transmit { remote, bytes } => self.peering.transmit(remote, bytes),
             MembershipOutput::NeedSession(node) => self.need_session(node, now),
             MembershipOutput::Publish { content, key } => {
                 self.publish_record(&content, &key, None, now)
@@ -59,7 +25,7 @@ impl Node {
             MembershipOutput::Write(file) => self.write_file(file, now),
             MembershipOutput::WriteBy(file, at) => self.files.write_by(file, at),
             MembershipOutput::Login(applicant, call) => {
-                self.logins_mut().serve(*applicant, call, now)
+                self.users_mut().serve_login(*applicant, call, now)
             }
             MembershipOutput::LeaseRenewed => self.handle_new_lease(now),
             MembershipOutput::Forget(keys) => {
@@ -76,14 +42,15 @@ impl Node {
             MembershipOutput::InvitesChanged => self.tables.outdate(),
             MembershipOutput::RoutesChanged => self.naming.outdate_routes(),
             MembershipOutput::SecretsChanged => {
-                self.with_peering(|peering, context| peering.handle_secrets(context), now);
+                self.peering_mut().handle_secrets(now);
             }
             MembershipOutput::RevocationChanged => self.handle_revocation_change(now),
             MembershipOutput::Addresses(addresses) => {
                 self.outputs.push_back(Output::Addresses(addresses))
             }
+            MembershipOutput::Promoted => self.assign_pools(now),
             MembershipOutput::RootKeyChanged => {
-                self.presence_mut().report_machine(now);
+                self.presence_mut().report_machine();
                 self.renew_intermediates(now);
             }
             MembershipOutput::ClaimsChanged => self.handle_own_claims(now),
@@ -103,10 +70,9 @@ impl Node {
 
     /// Does the regular upkeep of the other components.
     fn review(&mut self, now: Instant) {
-        // Idle peers have no deadline for things that may or may not have changed.
-        wake_connected(&mut self.transport, |_| true);
-        self.clock_mut().review_clock(now);
-        self.access_mut().report_policy(now);
+        self.peering.review_peers();
+        self.review_clock(now);
+        self.report_policy(now);
         self.presence_mut().review_sightings(now);
         self.review_soft_state(now);
         self.review_dozing(now);
@@ -115,7 +81,7 @@ impl Node {
         self.naming.find_exhausted_budgets(now);
         self.review_open_network(now);
         self.review_ephemerals(now);
-        self.logins_mut().review(now);
+        self.users_mut().review_logins(now);
         if self.membership.is_admin() {
             self.with_naming(
                 |naming, context| naming.refresh_guest_hosts(context, now),
@@ -132,14 +98,9 @@ impl Node {
         candidate: Option<Candidate>,
         now: Instant,
     ) {
-        let is_dialled = self.with_peering(
-            |peering, context| {
-                peering
-                    .roster
-                    .handle_admitted(node, noise_key, candidate, context, now)
-            },
-            now,
-        );
+        let is_dialled = self
+            .peering_mut()
+            .handle_admitted(node, noise_key, candidate, now);
         self.assign_pools(now);
         if is_dialled {
             // Write this now, so that we can dial the new node even after a crash.
@@ -150,15 +111,12 @@ impl Node {
     /// Drops our peers after we were revoked, or connects again after we were reinstated.
     fn handle_revocation_change(&mut self, now: Instant) {
         if self.membership.is_revoked() {
-            let peers = self.transport.peers.keys().copied();
+            let peers = self.peering.peers().keys().copied();
             let lost: Vec<NodeId> = peers
                 .filter(|node| !self.membership.may_be_peer(node))
                 .collect();
             for node in lost {
-                self.with_peering(
-                    |peering, context| peering.forget_peer(&node, context.transport, now),
-                    now,
-                );
+                self.forget_peer(&node, now);
             }
             self.outputs.push_back(Output::Event(Event::SelfRevoked));
         } else {
@@ -183,9 +141,13 @@ impl Node {
             now,
         );
         match outcome {
-            Some(()) => self.peering.streams.keep(remote, now + ENROLMENT_LIFE),
+            Some(()) => self.peering.keep_stream(remote, now + ENROLMENT_LIFE),
             None => self.drops.count(DropReason::Enrolment),
         }
+    }
+
+    pub(crate) fn review_legacy(&mut self, now: Instant) {
+        self.with_membership(|membership, context| membership.review_legacy(context), now);
     }
 
     pub(crate) fn announce(&mut self, now: Instant) {

@@ -30,10 +30,7 @@ impl Node {
             |directory, _| directory.handle_report(node, digest, share, now),
             now,
         );
-        self.with_peering(
-            |peering, context| peering.handle_ping(node, token, remote, context, now),
-            now,
-        );
+        self.with_peering(|peering| peering.handle_ping(node, token, remote, now), now);
         self.with_directory(
             |directory, _| directory.compare_digests(node, digest, share, now),
             now,
@@ -98,7 +95,7 @@ impl Node {
         let Ok(message) = cbor::decode::<Message>(bytes) else {
             return self.drops.count(DropReason::Control);
         };
-        let sender = self.transport.peers.get(&node);
+        let sender = self.peering.peers().get(&node);
         if sender.is_some_and(|it| !it.allows_incoming(&message)) {
             return self.drops.count(DropReason::Revoked);
         }
@@ -115,9 +112,9 @@ impl Node {
         } else {
             1
         };
-        let before = self.transport.sent().bytes;
+        let before = self.peering.sent_bytes();
         self.take_message(node, message, remote, now);
-        let caused = self.transport.sent().bytes - before;
+        let caused = self.peering.sent_bytes() - before;
         if caused > 0 {
             self.directory
                 .handle_answered(&node, caused.div_ceil(factor), now);
@@ -243,7 +240,10 @@ impl Node {
                 now,
             ),
             Message::Certificate(message) => self.consume_certificate(node, *message, now),
-            Message::User(message) => self.users_mut().handle_message(node, *message, now),
+            Message::User(message) => {
+                self.users_mut().handle_message(node, *message, now);
+                self.route(now);
+            }
             Message::Have { .. } | Message::Want { .. } => self.drops.count(DropReason::Control),
             Message::Rest { .. }
             | Message::CircuitOpen { .. }
@@ -259,7 +259,7 @@ impl Node {
             | Message::Stalled
             | Message::Combine
             | Message::Observed { .. } => self.with_peering(
-                |peering, context| peering.handle_message(node, message, remote, context, now),
+                |peering| peering.handle_message(node, message, remote, now),
                 now,
             ),
         }
@@ -275,25 +275,21 @@ impl Node {
         now: Instant,
     ) {
         let is_on_path = self.with_peering(
-            |peering, context| peering.handle_pong(node, token, remote, observed, context, now),
+            |peering| peering.handle_pong(node, token, remote, observed, now),
             now,
         );
         if is_on_path {
-            if let Some(peer) = self.transport.peers.get_mut(&node) {
-                peer.shaping.is_accepted = terms.accepts_shaping;
-                // These cause work, so a peer must not change them faster than we probe.
-                if peer.paths.is_probing(token, remote) {
-                    peer.paths.handle_stream_request(terms.stream, now);
-                    self.with_directory(
-                        |directory, _| directory.handle_metered(node, terms.is_metered, now),
-                        now,
-                    );
-                }
+            if self
+                .peering_mut()
+                .handle_terms(node, token, remote, terms, now)
+            {
+                self.with_directory(
+                    |directory, _| directory.handle_metered(node, terms.is_metered, now),
+                    now,
+                );
             }
             self.with_peering(
-                |peering, context| {
-                    peering.handle_answer_on_path(node, token, remote, context.transport, now)
-                },
+                |peering| peering.handle_answer_on_path(node, token, remote, now),
                 now,
             );
         }

@@ -1,47 +1,17 @@
-//! Connects naming with the other components: provides its context, carries out its outputs, and
-//! forwards their queries about names.
+//! Runs the steps of naming, and carries out its outputs.
 
+use crate::components::naming_context;
 use crate::{Node, Output};
-use directory::Directory;
 use ledger::{Cause, Item};
-use membership::Membership;
-use naming::{Context, Naming, NamingInputs, NamingOutput};
-use overlay::{Peering, Peers};
+use naming::{NamingInputs, NamingOutput};
 use registry::Ownership;
 use std::time::Instant;
 use wire::Name;
 
 impl Node {
-    /// Naming's view of the other components.
-    pub(crate) fn naming_context(&self) -> Context<'_> {
-        context_of(
-            &self.membership,
-            &self.directory,
-            &self.peering,
-            &self.transport.peers,
-        )
-    }
-
-    /// Calls naming, and routes its outputs.
-    pub(crate) fn with_naming<T>(
-        &mut self,
-        call: impl FnOnce(&mut Naming, Context<'_>) -> T,
-        now: Instant,
-    ) -> T {
-        let context = context_of(
-            &self.membership,
-            &self.directory,
-            &self.peering,
-            &self.transport.peers,
-        );
-        let result = call(&mut self.naming, context);
-        self.route(now);
-        result
-    }
-
     /// Does the work of naming that is due, step by step.
     pub(crate) fn run_naming(&mut self, now: Instant) {
-        self.naming.review_exit_traffic(&self.transport.peers, now);
+        self.naming.review_exit_traffic(self.peering.peers(), now);
         let mut is_due = self.naming.is_due(now);
         while is_due {
             let facts = NamingInputs {
@@ -50,12 +20,7 @@ impl Node {
                 was_asked: &|name| self.directory.was_asked(name, now),
                 has_agreement: &|| self.directory.has_agreement(),
             };
-            let context = context_of(
-                &self.membership,
-                &self.directory,
-                &self.peering,
-                &self.transport.peers,
-            );
+            let context = naming_context!(self);
             is_due = self
                 .naming
                 .handle_timeout(context, facts, &mut self.random, now);
@@ -119,22 +84,5 @@ impl Node {
     /// The owner of a name among services and guests.
     pub(crate) fn ownership(&self, name: &Name) -> Option<Ownership<'_>> {
         self.naming.ownership(name, self.members())
-    }
-}
-
-/// Naming's view of the other components.
-pub(crate) fn context_of<'a>(
-    membership: &'a Membership,
-    directory: &'a Directory,
-    peering: &'a Peering,
-    peers: &'a Peers,
-) -> Context<'a> {
-    Context {
-        members: membership.members(),
-        is_revoked: membership.is_revoked(),
-        registry: directory.registry(),
-        peers,
-        topology: peering.link_states.topology(),
-        is_ipv4_only: peering.reachability().is_ipv4_only,
     }
 }

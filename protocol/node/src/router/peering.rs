@@ -1,4 +1,4 @@
-//! Connects peering with the other components: provides its context, and carries out its outputs.
+//! Passes datagrams to peering, and carries out its outputs.
 
 use crate::{Node, Output};
 use component::Event;
@@ -6,50 +6,13 @@ use component::state::StateFile;
 use fastpath::DropReason;
 use membership::limits::PERSIST_DELAY;
 use nat::Remote;
-use overlay::{Context, Io, Peering, PeeringOutput, Prober, handle_cookie_reply};
+use overlay::{Io, PeeringOutput};
 use std::time::Instant;
+use wire::NodeId;
 use wire::control::Message;
-use wire::datagram::{Datagram, Response};
-use wire::record::{Content, Key, LinkState};
-use wire::{Kind, NodeId};
+use wire::datagram::Datagram;
 
 impl Node {
-    /// Passes an input to peering, and carries out its outputs.
-    pub(crate) fn with_peering<T>(
-        &mut self,
-        input: impl FnOnce(&mut Peering, &mut Context<'_>) -> T,
-        now: Instant,
-    ) -> T {
-        let mut context = Context {
-            own: self.identity.node(),
-            identity: &self.identity,
-            membership: &self.membership,
-            members: self.membership.members(),
-            directory: &self.directory,
-            routing: &self.naming,
-            network_s: self.clock.network_s(now),
-            system_s: self.clock.system_s(now),
-            random: &mut self.random,
-            transport: &mut self.transport,
-        };
-        let result = input(&mut self.peering, &mut context);
-        self.route(now);
-        result
-    }
-
-    /// Passes an input to the prober of peering, and its changes to the other components.
-    pub(crate) fn with_prober(
-        &mut self,
-        input: impl FnOnce(&mut Prober, &mut Context<'_>),
-        now: Instant,
-    ) {
-        let input = |peering: &mut Peering, context: &mut Context<'_>| {
-            input(&mut peering.prober, context);
-            peering.route_changes(context, now);
-        };
-        self.with_peering(input, now);
-    }
-
     pub(super) fn route_peering(&mut self, output: PeeringOutput, now: Instant) {
         match output {
             PeeringOutput::External(output) => self.outputs.push_back(Output::Io(output)),
@@ -83,14 +46,13 @@ impl Node {
                 self.save_contacts_soon(now);
                 self.report(Event::Moved(node, self.name_of(&node), remote));
             }
-            PeeringOutput::Suspect(node) => self
-                .naming
-                .handle_reachability(&node, &self.transport.peers),
+            PeeringOutput::Suspect(node) => {
+                self.naming.handle_reachability(&node, self.peering.peers())
+            }
             PeeringOutput::Lost(node) => {
                 self.presence_mut().handle_peer_gone(node, now);
                 self.with_directory(|directory, _| directory.handle_unreachable(&node, now), now);
-                self.naming
-                    .handle_reachability(&node, &self.transport.peers);
+                self.naming.handle_reachability(&node, self.peering.peers());
                 self.report(Event::Lost(node, self.name_of(&node)));
             }
             PeeringOutput::Disconnected(node) => {
@@ -99,12 +61,11 @@ impl Node {
                     |directory, _| directory.handle_disconnected(&node, now),
                     now,
                 );
-                self.naming
-                    .handle_reachability(&node, &self.transport.peers);
+                self.naming.handle_reachability(&node, self.peering.peers());
             }
             PeeringOutput::RefusedBy(node, refusal) => {
                 // A refusal contains the peer's clock too, and our own clock may be its cause.
-                self.clock_mut().handle_clock_reading(&node, now);
+                self.handle_clock_reading(&node, now);
                 self.report(Event::RefusedBy(self.name_of(&node), refusal));
             }
             PeeringOutput::Credential(chain) => self.learn_chain(*chain, now),
@@ -114,10 +75,8 @@ impl Node {
             PeeringOutput::Hearing(node) => self.membership.handle_hearing(node, now),
             PeeringOutput::Duplicate => self.membership.handle_duplicate(now),
             PeeringOutput::AddressesChanged => self.announce(now),
-            PeeringOutput::LinkState(state) => {
-                let node = self.identity.node();
-                let key = Key::only(Kind::LinkState, node);
-                self.publish_record(&Content::LinkState { node, state }, &key, None, now);
+            PeeringOutput::Publish { content, key } => {
+                self.publish_record(&content, &key, None, now)
             }
             PeeringOutput::Ipv6Changed => self.naming.outdate_zone(),
         }
@@ -134,9 +93,9 @@ impl Node {
 
     fn handle_added(&mut self, node: NodeId, now: Instant) {
         // Beyond a full mesh, a peer that is added on demand is no reason to choose others.
-        let peers = &self.transport.peers;
-        if !peers.is_partial || peers.is_alone() {
-            self.peering.connections.handle_change(now);
+        let peers = self.peering.peers();
+        if !peers.is_partial() || peers.is_alone() {
+            self.peering.review_connections(now);
         }
         if self.membership.members().is_listed(&node) {
             self.directory.handle_known(node, now);
@@ -162,7 +121,7 @@ impl Node {
         is_new: bool,
         now: Instant,
     ) {
-        self.clock_mut().handle_clock_reading(&node, now);
+        self.handle_clock_reading(&node, now);
         self.presence_mut().handle_peer_seen(&node, now);
         self.report_listing(node, now);
         if self.membership.members().is_public(&node) {
@@ -178,8 +137,7 @@ impl Node {
                 |membership, context| membership.handle_connected(node, context),
                 now,
             );
-            self.naming
-                .handle_reachability(&node, &self.transport.peers);
+            self.naming.handle_reachability(&node, self.peering.peers());
             self.with_directory(|directory, _| directory.handle_connected(node, now), now);
             if self.members().is_admin(&node) {
                 self.review_certificates(now);
@@ -187,92 +145,58 @@ impl Node {
         }
     }
 
+    /// Votes again if a handshake has shown that a peer disagrees with the network time.
+    fn handle_clock_reading(&mut self, node: &NodeId, now: Instant) {
+        let peer = self.peering.peers().get(node);
+        let ahead_s = peer.and_then(|peer| self.peering().clock_ahead_s(peer, now));
+        if ahead_s.is_some_and(|ahead_s| !self.clock.agrees_with(ahead_s)) {
+            self.review_clock(now);
+        }
+    }
+
+    /// Determines the network time.
+    pub(super) fn review_clock(&mut self, now: Instant) {
+        let mut clock = self.clock;
+        if clock.handle_votes(&self.peering().clock_voters(now), now) {
+            // Other nodes have dropped the leases that we signed with the wrong date.
+            self.naming.renew_services(now);
+        }
+        self.clock = clock;
+    }
+
     /// Does everything that is due.
     pub(crate) fn run_peering(&mut self, now: Instant) {
-        while self.with_peering(|peering, context| peering.handle_timeout(context, now), now) {}
+        while self.with_peering(|peering| peering.handle_timeout(now), now) {}
         // Naming, whose timer runs after this one, asks the directory which shard is known.
         self.report_connections();
     }
 
     /// Sends a message to a peer, if there is a session.
     pub(crate) fn send(&mut self, to: &NodeId, message: &Message, now: Instant) {
-        self.with_peering(|_, context| context.transport.send(to, message, None), now);
+        self.peering.send(to, message);
+        self.route(now);
     }
 
     /// Handles a datagram outside sessions that a worker has admitted.
     pub(crate) fn consume_datagram(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
+        let mut peering = self.peering_mut();
         match Datagram::parse(bytes) {
-            Some(Datagram::Initiation(initiation)) => self.with_peering(
-                |peering, context| {
-                    let Peering {
-                        responder,
-                        roster,
-                        sessions,
-                        ..
-                    } = peering;
-                    responder.handle_initiation(
-                        &initiation,
-                        remote,
-                        roster,
-                        sessions,
-                        context,
-                        now,
-                    );
-                },
-                now,
-            ),
-            Some(Datagram::Response(response)) => self.consume_response(&response, remote, now),
-            Some(Datagram::CookieReply(reply)) => {
-                self.with_peering(
-                    |peering, context| {
-                        handle_cookie_reply(
-                            &reply,
-                            remote,
-                            &peering.sessions,
-                            context.transport,
-                            now,
-                        )
-                    },
-                    now,
-                );
+            Some(Datagram::Initiation(it)) => peering.handle_initiation(&it, remote, now),
+            Some(Datagram::Response(it)) => {
+                if let Some(answered) = peering.handle_response(&it, remote, now) {
+                    self.route(now);
+                    self.peering_mut().finish_handshake(answered, now);
+                }
             }
-            Some(Datagram::Enrolment(message)) => self.consume_enrolment(&message, remote, now),
-            Some(Datagram::AddressRecord(message)) => self.with_peering(
-                |peering, context| {
-                    let reachability = peering.prober.reachability();
-                    let opened = peering.discovery.handle_address_record(
-                        &message,
-                        remote,
-                        reachability,
-                        context,
-                        now,
-                    );
-                    peering.route_record(opened, context, now);
-                },
-                now,
-            ),
+            Some(Datagram::CookieReply(it)) => peering.handle_cookie_reply(&it, remote, now),
+            Some(Datagram::Enrolment(it)) => self.consume_enrolment(&it, remote, now),
+            Some(Datagram::AddressRecord(it)) => peering.handle_address_record(&it, remote, now),
             // Workers process all other types themselves.
             Some(_) => self.drops.count(DropReason::Unknown),
             // The answers to our knocks have none of our types.
-            None => self.with_peering(
-                |peering, context| peering.handle_knock_answer(bytes, remote, context, now),
-                now,
-            ),
+            None => peering.handle_knock_answer(bytes, remote, now),
         }
-    }
-
-    /// Handles a response to an initiation of ours.
-    fn consume_response(&mut self, response: &Response<'_>, remote: Remote, now: Instant) {
-        let answered = self.with_peering(
-            |peering, context| peering.handle_response(response, remote, context, now),
-            now,
-        );
-        if let Some(answered) = answered {
-            self.with_peering(
-                |peering, context| peering.finish_handshake(answered, context, now),
-                now,
-            );
-        }
+        self.route(now);
     }
 
     /// Handles an authenticated datagram of a session. Returns the peer that the session belongs
@@ -283,25 +207,18 @@ impl Node {
         remote: Remote,
         now: Instant,
     ) -> Option<NodeId> {
-        self.with_peering(
-            |peering, context| peering.session_used(index, remote, context, now),
-            now,
-        )
-    }
-
-    /// Handles a node's link state.
-    pub(crate) fn take_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
-        self.with_peering(
-            |peering, context| peering.link_states.handle_state(node, state, context, now),
-            now,
-        );
+        self.with_peering(|peering| peering.session_used(index, remote, now), now)
     }
 
     /// Ends all sessions with a peer. If one is still wanted, starts a new handshake.
     pub(crate) fn disconnect(&mut self, node: NodeId, now: Instant) {
-        self.with_peering(
-            |peering, context| peering.disconnect(node, context.transport, now),
-            now,
-        );
+        self.peering.disconnect(node, now);
+        self.route(now);
+    }
+
+    /// Drops all state of a node that is no longer a peer.
+    pub(crate) fn forget_peer(&mut self, node: &NodeId, now: Instant) {
+        self.peering.forget_peer(node, now);
+        self.route(now);
     }
 }

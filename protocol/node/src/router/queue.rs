@@ -12,6 +12,8 @@ use directory::DirectoryOutput;
 use membership::MembershipOutput;
 use naming::NamingOutput;
 use overlay::PeeringOutput;
+use presence::PresenceOutput;
+use users::UsersOutput;
 
 use crate::Node;
 
@@ -29,6 +31,8 @@ enum Queued {
     Directory(DirectoryOutput),
     Naming(NamingOutput),
     Certificates(CertificatesOutput),
+    Presence(PresenceOutput),
+    Users(UsersOutput),
 }
 
 impl Node {
@@ -47,6 +51,8 @@ impl Node {
                 Queued::Directory(output) => self.route_directory(output, now),
                 Queued::Naming(output) => self.route_naming(output, now),
                 Queued::Certificates(output) => self.route_certificates(output, now),
+                Queued::Presence(output) => self.route_presence(output, now),
+                Queued::Users(output) => self.route_users(output, now),
             }
             self.collect_outputs();
         }
@@ -57,10 +63,12 @@ impl Node {
 
     fn collect_outputs(&mut self) {
         let waiting = &mut self.queue.waiting;
-        waiting.extend(from_fn(|| self.transport.poll_output()).map(Queued::Peering));
+        waiting.extend(from_fn(|| self.peering.poll_output()).map(Queued::Peering));
         waiting.extend(from_fn(|| self.membership.poll_output()).map(Queued::Membership));
         waiting.extend(from_fn(|| self.directory.poll_output()).map(Queued::Directory));
         waiting.extend(from_fn(|| self.naming.poll_output()).map(Queued::Naming));
+        waiting.extend(from_fn(|| self.sightings.poll_output()).map(Queued::Presence));
+        waiting.extend(from_fn(|| self.users.poll_output()).map(Queued::Users));
 
         let certificates = || {
             self.certificates

@@ -20,7 +20,9 @@ impl Node {
             Content::InviteNote { by, note } => {
                 self.with_membership(|membership, _| membership.handle_note(by, &note), now);
             }
-            Content::LinkState { node, state } => self.take_link_state(node, state, now),
+            Content::LinkState { node, state } => {
+                self.peering_mut().handle_link_state(node, state, now)
+            }
             Content::Routes { node, offers } => {
                 self.naming
                     .handle_advertised_routes(node, offers, self.membership.members());
@@ -28,15 +30,16 @@ impl Node {
             Content::ForwardingFaults { node, faults } => self.naming.handle_faults(node, faults),
             // It is read on demand.
             Content::PolicyReport { .. } => {}
-            Content::MachineReport { node, .. } => {
-                self.sightings.needs_review |= node == self.identity.node()
+            Content::MachineReport { node, .. } if node == self.identity.node() => {
+                self.sightings.outdate()
             }
+            Content::MachineReport { .. } => {}
             // A peer may return a record that we have lost.
             Content::Endpoints { node, .. } if node == self.identity.node() => {
-                self.peering_mut().publish_endpoints(now)
+                self.peering_mut().publish_endpoints()
             }
             Content::Endpoints { node, .. } => self.review_peer(node, now),
-            Content::Sightings { .. } => self.sightings.needs_review = true,
+            Content::Sightings { .. } => self.sightings.outdate(),
             Content::Ipv4Only { .. } => self.naming.outdate_zone(),
             // The directory reads it.
             Content::Lighthouse { .. } => {}

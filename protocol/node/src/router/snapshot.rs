@@ -1,9 +1,9 @@
 //! Builds the snapshot that workers use, whenever its content has changed.
 
+use crate::components::naming_context;
 use crate::limits::MEMBER_CHANGES_DELAY;
-use crate::router::naming::context_of;
 use crate::{Node, Output};
-use component::Event;
+use component::{Event, WaitReason, due};
 use fastpath::{NO_PEER, Routes, Tables};
 use ipnet::IpNet;
 use naming;
@@ -24,10 +24,19 @@ pub(crate) struct TableState {
     /// The position in the outputs before which workers need a current snapshot.
     requested_at: Option<usize>,
     /// When to apply the changes of members that are not peers.
-    pub(crate) postponed: Option<Instant>,
+    postponed: Option<Instant>,
 }
 
 impl TableState {
+    /// The routes of the latest snapshot.
+    pub(crate) fn routes(&self) -> &Routes {
+        &self.routes
+    }
+
+    pub(crate) fn deadline(&self) -> Option<(Instant, WaitReason)> {
+        due(self.postponed, WaitReason::Zone)
+    }
+
     /// Schedules a new snapshot.
     pub(crate) fn outdate(&mut self) {
         self.are_old = true;
@@ -64,11 +73,6 @@ impl Node {
         self.tables.are_old || self.naming.has_new_routes() || self.access.needs_inventory()
     }
 
-    /// The routes of the latest snapshot.
-    pub(crate) fn routes_in_use(&self) -> &Routes {
-        &self.tables.routes
-    }
-
     /// The current snapshot, for starting workers. Later ones arrive as [`Output::Publish`].
     #[must_use]
     pub fn snapshot(&mut self) -> Arc<Tables> {
@@ -81,13 +85,12 @@ impl Node {
         if std::mem::take(&mut self.tables.have_peers_changed) || self.naming.has_new_routes() {
             self.tables.routes = Arc::new(self.build_routes());
         }
-        let mut tables = self.peering.tables(
-            self.tables.routes.clone(),
-            &self.membership,
-            &mut self.transport,
-        );
+        let mut tables = self
+            .peering
+            .tables(self.tables.routes.clone(), &self.membership);
         self.add_filters(&mut tables);
-        tables.inbound_filter = self.access_mut().inbound_filter();
+        let open = self.access().exposed_ports();
+        tables.inbound_filter = self.access.inbound_filter(open, &mut self.random);
         self.tables.are_old = false;
         Arc::new(tables)
     }
@@ -113,12 +116,7 @@ impl Node {
     /// Builds the workers' routes, and reports the changes that concern the host.
     fn build_routes(&mut self) -> Routes {
         let mut routes = self.member_routes();
-        let context = context_of(
-            &self.membership,
-            &self.directory,
-            &self.peering,
-            &self.transport.peers,
-        );
+        let context = naming_context!(self);
         let RouteChanges { events, host } = self.naming.refresh_routes(&mut routes, context);
         // The filters depend on the exit.
         if events
@@ -149,21 +147,21 @@ impl Node {
             return routes;
         }
 
-        routes.is_partial = self.transport.peers.is_partial;
+        routes.is_partial = self.peering.peers().is_partial();
         self.add_guests(&mut routes);
         self.add_peers(&mut routes);
-        self.broadcast().add_broadcast_routes(&mut routes);
+        self.access().add_broadcast_routes(&mut routes);
         routes
     }
 
     fn add_sole_partner(&self, routes: &mut Routes) {
         if let Some(claims) = self.members().sole_partner()
-            && let Some(peer) = self.transport.peers.get(&claims.node)
+            && let Some(peer) = self.peering.peers().get(&claims.node)
         {
             let addresses = [IpAddr::from(claims.ipv4.addr()), claims.ipv6().into()];
             for address in addresses.map(IpNet::from) {
                 if self.is_usable(&address) {
-                    routes.table.insert(address, peer.position);
+                    routes.table.insert(address, peer.position());
                 }
             }
         }
@@ -184,12 +182,12 @@ impl Node {
         // The IPv4 addresses of guests are in prefixes that belong to their hosts.
         for guest in self.naming().guests() {
             let address = IpNet::from(IpAddr::V6(guest.v6));
-            if let Some(peer) = self.transport.peers.get(&guest.host)
+            if let Some(peer) = self.peering.peers().get(&guest.host)
                 && self.is_usable(&address)
                 && !self.members().is_guest_suspended(&guest.host, guest.key)
                 && self.members().owner(address).is_none()
             {
-                routes.table.insert(address, peer.position);
+                routes.table.insert(address, peer.position());
             }
         }
     }
@@ -199,8 +197,8 @@ impl Node {
         let members = self.members();
         let mut owners = BTreeMap::new();
         for claims in self
-            .transport
-            .peers
+            .peering
+            .peers()
             .keys()
             .filter_map(|it| members.credentials(it))
         {
@@ -237,9 +235,9 @@ impl Node {
         let owner = self.members().owner_around(destination).or_else(host)?;
         self.add_peer(owner, now);
 
-        let peer = self.transport.peers.get(&owner)?;
-        if !self.transport.can_send(peer) {
-            return Some(peer.position);
+        let peer = self.peering.peers().get(&owner)?;
+        if !self.peering.can_send(peer) {
+            return Some(peer.position());
         }
         // The packet returns to a worker at once, and must not come back again.
         self.publish_tables(now);
@@ -247,14 +245,14 @@ impl Node {
     }
 
     fn position_of(&self, node: &NodeId) -> usize {
-        self.transport
-            .peers
+        self.peering
+            .peers()
             .get(node)
-            .map_or(NO_PEER, |peer| peer.position)
+            .map_or(NO_PEER, |peer| peer.position())
     }
 
     /// An admin can sign any address, also one outside the network's range.
     fn is_usable(&self, prefix: &IpNet) -> bool {
-        self.claims().is_of_network(prefix) && self.naming.consent().grants(prefix)
+        self.membership().claims().is_of_network(prefix) && self.naming.consent().grants(prefix)
     }
 }

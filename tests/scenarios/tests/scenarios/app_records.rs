@@ -1,13 +1,14 @@
 //! Application records: put, replaced, deleted, expired, and seen by others, also after machines
 //! were off.
 
-use crate::tests::lab::{Lab, UNIX_S};
-use crate::tests::sharding;
-use crate::{DropReason, Node};
+use crate::lab::{Lab, UNIX_S};
+use crate::sharding;
 use component::state::StateFile;
 use directory::AppRecordError;
 use directory::limits::LEASES_DELAY;
 use ed25519_dalek::Signer;
+use node::fixture::Internals;
+use node::{DropReason, Node};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::record::{
@@ -252,7 +253,8 @@ fn a_revoked_node_loses_its_records() {
     put(&mut lab, 1, "hub/b", "x", Some(600)).unwrap();
     lab.run(SECOND);
     assert_eq!(seen(&lab, 2, "hub/b"), of("b", "x"));
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     for at in [0, 2] {
         assert_eq!(
@@ -265,7 +267,8 @@ fn a_revoked_node_loses_its_records() {
             "{at}"
         );
         let held = |node: &mut Node, _| {
-            node.directory
+            node.components()
+                .directory
                 .registry()
                 .iter()
                 .filter(|r| r.body().kind.can_be_withdrawn())
@@ -390,6 +393,7 @@ fn nobody_changes_or_deletes_the_records_of_others() {
     assert_eq!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)

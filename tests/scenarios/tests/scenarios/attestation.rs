@@ -1,11 +1,12 @@
 //! Attestations: an older member cannot take over a name, even while nodes are offline. Unused
 //! names become free.
 
-use crate::DropReason;
-use crate::tests::lab::Lab;
-use crate::tests::service::{name, publish, seen, web};
+use crate::lab::Lab;
+use crate::service::{name, publish, seen, web};
 use component::state::StateFile;
 use naming::PublishedService;
+use node::DropReason;
+use node::fixture::Internals;
 use registry::claim::OwnershipBasis;
 use registry::limits::{ATTESTATIONS_PER_CLAIM, OWNER_CLAIMS_MAX};
 use std::collections::BTreeMap;
@@ -72,11 +73,14 @@ fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
 /// omitted.
 fn attestations(lab: &Lab, at: usize) -> Vec<(NodeId, Name, NodeId)> {
     let node = &lab.machines[at].node;
-    let said = |record: &wire::Record| match record.content(&node.membership.members().id()) {
+    let said = |record: &wire::Record| match record
+        .content(&node.components().membership.members().id())
+    {
         Ok(Content::Attestation { by, node, name }) => Some((by, name, node)),
         _ => None,
     };
-    node.directory
+    node.components()
+        .directory
         .registry()
         .of_kind(Kind::Attestation)
         .filter_map(said)
@@ -292,8 +296,10 @@ fn a_member_at_its_claim_limit_leaves_room_for_others() {
 #[test]
 fn delegated_names_are_not_attested() {
     let mut lab = lab();
-    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().delegate("b", vec![name("web")], now)
+    })
+    .unwrap();
     lab.run(2 * SECOND);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
@@ -370,6 +376,7 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     let key = key_of_attestation(lab.id(0), &name("web"));
     let old = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .get(&key)
@@ -381,6 +388,7 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     assert!((0..4).all(|at| {
         lab.machines[at]
             .node
+            .components()
             .directory
             .registry()
             .next_sequence(&key)
@@ -406,7 +414,11 @@ fn a_replayed_attestation_does_not_restore_a_name() {
         "the first admin must withdraw its old attestation"
     );
     let now = lab.now;
-    let next = lab.machines[0].node.directory.next_sequence(&key, now);
+    let next = lab.machines[0]
+        .node
+        .components()
+        .directory
+        .next_sequence(&key, now);
     assert!(
         next > old.body().sequence,
         "the next sequence must exceed the replayed one"

@@ -1,7 +1,7 @@
 //! A malicious second admin signs forbidden entries with its real keys. All other nodes are honest.
 
-use crate::tests::lab::Lab;
-use crate::tests::policy::{document, heal, only, publish, publish_file, reaches};
+use crate::lab::Lab;
+use crate::policy::{document, heal, only, publish, publish_file, reaches};
 use component::CommandError;
 use keys::Identity;
 use ledger::{Admission, Decision};
@@ -44,10 +44,11 @@ pub(super) fn invented(model: &Claims) -> (NodeId, Decision) {
 
 /// The founder revokes a new member. Returns whether a new secret reaches all nodes.
 fn rotates(lab: &mut Lab, name: &str) -> bool {
-    let commitment = |lab: &Lab, at: usize| lab.machines[at].node.membership.commitment();
+    let commitment =
+        |lab: &Lab, at: usize| lab.machines[at].node.components().membership.commitment();
     lab.enrol(name);
     let before = commitment(lab, FOUNDER);
-    lab.command(FOUNDER, |node, now| node.revoke(name, now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke(name, now))
         .unwrap();
     lab.run(2 * EPOCH_PAUSE);
 
@@ -67,17 +68,23 @@ fn only_the_root_key_renames_moves_or_revokes_an_admin() {
     spread(&mut lab, revocation(machine));
 
     for at in [FOUNDER, MEMBER] {
-        let known = lab.machines[at].node.members().credentials(&machine);
+        let known = lab.machines[at]
+            .node
+            .membership()
+            .members()
+            .credentials(&machine);
         assert_eq!(known, Some(&before), "at {at}");
     }
 
-    let refused = lab.command(ADMIN, |node, now| node.assign("a", ipv4.into(), now));
+    let refused = lab.command(ADMIN, |node, now| {
+        node.membership_mut().assign("a", ipv4.into(), now)
+    });
     assert_eq!(refused, Err(CommandError::NotRoot));
-    let refused = lab.command(ADMIN, |node, now| node.revoke("a", now));
+    let refused = lab.command(ADMIN, |node, now| node.membership_mut().revoke("a", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
 
     // The root key must not repeat the void revocation when it ends its signer.
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     assert!(reaches(&mut lab, MEMBER, FOUNDER));
@@ -95,7 +102,9 @@ fn no_admin_gives_away_the_name_or_address_of_another() {
         assert_eq!(named, founder.node, "at {at}");
         let address = std::net::IpAddr::V4(founder.ipv4.addr());
         assert!(
-            node.members().owns(&founder.node, address.into()),
+            node.membership()
+                .members()
+                .owns(&founder.node, address.into()),
             "at {at}"
         );
     }
@@ -107,11 +116,11 @@ fn a_revoked_admin_cannot_revoke_members() {
     let mut lab = Lab::with_two_admins();
     let d = lab.enrol("d");
     lab.run(3 * SECOND);
-    lab.command(ADMIN, |node, now| node.revoke("d", now))
+    lab.command(ADMIN, |node, now| node.membership_mut().revoke("d", now))
         .unwrap();
     lab.run(2 * SECOND);
     let mut backup = lab.ledger(ADMIN);
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
 
@@ -119,7 +128,11 @@ fn a_revoked_admin_cannot_revoke_members() {
     assert!(reaches(&mut lab, FOUNDER, MEMBER) && reaches(&mut lab, MEMBER, FOUNDER));
     for at in [FOUNDER, MEMBER] {
         assert!(
-            lab.machines[at].node.members().is_former(&lab.id(d)),
+            lab.machines[at]
+                .node
+                .membership()
+                .members()
+                .is_former(&lab.id(d)),
             "revocations from its time as an admin must stand at {at}"
         );
     }
@@ -135,7 +148,7 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
     let away = [lab.machines[MEMBER].remote, lab.machines[d].remote];
     lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
     let lie = lab.forge(ADMIN, &mut lab.ledger(ADMIN), revocation(lab.id(MEMBER)));
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     for at in [MEMBER, d] {
         lab.deliver(ADMIN, at, &lie);
@@ -152,7 +165,7 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
 
     // The other member holds the revocation until an admin has seen it.
     assert!(!reaches(&mut lab, MEMBER, d));
-    lab.command(FOUNDER, |node, now| node.approve("c", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().approve("c", now))
         .unwrap();
     lab.run(5 * SECOND);
     assert!(reaches(&mut lab, MEMBER, d) && reaches(&mut lab, d, MEMBER));
@@ -162,7 +175,7 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
 fn an_admin_that_has_left_admits_nobody_and_can_still_be_revoked() {
     let mut lab = Lab::with_two_admins();
     let mut backup = lab.ledger(ADMIN);
-    lab.command(ADMIN, |node, now| node.leave(false, now))
+    lab.command(ADMIN, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
     lab.run(2 * SECOND);
     let has_left = Problem::AdminLeft {
@@ -172,17 +185,19 @@ fn an_admin_that_has_left_admits_nobody_and_can_still_be_revoked() {
 
     let (stranger, admission) = invented(&lab.view(MEMBER).own);
     lab.spread(ADMIN, &mut backup, admission);
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     for at in [FOUNDER, MEMBER] {
-        let members = lab.machines[at].node.members();
+        let members = lab.machines[at].node.membership().members();
         assert_eq!(members.credentials(&stranger), None, "at {at}");
     }
     assert!(!lab.view(FOUNDER).problems.contains(&has_left));
 
     let selector = lab.id(ADMIN).short();
-    let again = lab.command(FOUNDER, |node, now| node.revoke(&selector, now));
+    let again = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke(&selector, now)
+    });
     assert_eq!(again, Err(CommandError::NoSuchNode(selector)));
 }
 
@@ -227,7 +242,7 @@ fn a_member_that_was_away_for_several_epochs_catches_up() {
     lab.machines[MEMBER].is_up = false;
     for name in ["d", "e", "f"] {
         lab.enrol(name);
-        lab.command(FOUNDER, |node, now| node.revoke(name, now))
+        lab.command(FOUNDER, |node, now| node.membership_mut().revoke(name, now))
             .unwrap();
         lab.run(2 * EPOCH_PAUSE);
     }
@@ -247,7 +262,7 @@ fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones(
         lab.machines[ADMIN].is_up = false;
         lab.machines[MEMBER].is_up = false;
         lab.restart(FOUNDER);
-        lab.command(FOUNDER, |node, now| node.revoke("b", now))
+        lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
             .unwrap();
         lab.run(2 * SECOND);
         lab.restart(MEMBER);
@@ -270,7 +285,7 @@ fn a_restart_does_not_open_access_after_the_policys_author_is_revoked() {
     lab.machines[ADMIN].is_up = false;
     lab.machines[MEMBER].is_up = false;
     lab.restart(FOUNDER);
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     for _ in 0..2 {
         lab.restart(MEMBER);

@@ -1,13 +1,13 @@
 //! Broadcast and multicast: who gets a copy, which packets cross, and what a modified member can
 //! do.
 
-use crate::DropReason;
-use crate::tests::lab::{Lab, packet};
-use crate::tests::{log, machines, open, policy};
+use crate::lab::{Lab, packet};
+use crate::{log, machines, open, policy};
 use access::Exposure;
 use component::CommandError;
 use fastpath::limits::{BROADCASTS_ACCEPTED_PER_SECOND, BROADCASTS_PER_SECOND};
 use fastpath::{Outbound, Port, SegmentBatches, outbound};
+use node::DropReason;
 use std::net::IpAddr;
 use std::time::Duration;
 use wire::offload::{Offload, SegmentKind, Segments};
@@ -45,7 +45,7 @@ fn query(lab: &Lab, from: usize, group: &str) -> Vec<u8> {
 
 fn switch(lab: &mut Lab, is_on: bool) {
     lab.command(0, |node, now| {
-        node.broadcast_mut().switch_broadcast(is_on, now)
+        node.access_mut().switch_broadcast(is_on, now)
     })
     .unwrap();
     lab.run(3 * SECOND);
@@ -97,7 +97,7 @@ fn force(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
     session
         .seal(fastpath::session::PlaintextKind::Data, &mut bytes)
         .unwrap();
-    lab.fly(crate::tests::lab::Flight {
+    lab.fly(crate::lab::Flight {
         from: lab.machines[from].remote,
         to: remote,
         bytes,
@@ -125,9 +125,7 @@ fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
     let packet = query(&lab, 1, SSDP);
     assert_refused(&mut lab, 1, 2, &packet);
     assert_eq!(
-        lab.command(1, |node, now| node
-            .broadcast_mut()
-            .switch_broadcast(true, now)),
+        lab.command(1, |node, now| node.access_mut().switch_broadcast(true, now)),
         Err(CommandError::NotAdmin)
     );
     switch(&mut lab, true);
@@ -190,8 +188,10 @@ fn only_the_own_address_of_a_node_may_be_the_source() {
     }];
     lab.command(1, |node, now| node.naming_mut().handle_offers(offers, now));
     lab.run(SECOND);
-    lab.command(0, |node, now| node.approve_route("b", prefix, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().approve_route("b", prefix, now)
+    })
+    .unwrap();
     lab.run(3 * SECOND);
     let unicast = udp(ip("192.168.9.5"), lab.mesh(0)[0], [1, 2]);
     assert_eq!(
@@ -313,9 +313,7 @@ fn the_owner_filters_or_refuses_it() {
     assert_eq!(ask(&mut lab, 1, SSDP), [0, 2]);
     assert_eq!(send(&mut lab, 2, &reply), [1]);
 
-    lab.command(2, |node, _| {
-        node.broadcast_mut().handle_broadcast_consent(false)
-    });
+    lab.command(2, |node, _| node.handle_broadcast_consent(false));
     assert_eq!(ask(&mut lab, 1, SSDP), [0]);
     assert_eq!(ask(&mut lab, 2, SSDP), NOBODY);
 }
@@ -361,7 +359,7 @@ fn an_announcement_does_not_open_the_port_of_its_server() {
 #[test]
 fn an_unknown_setting_means_off() {
     let mut lab = switched_on(&["b"]);
-    let later = |node: &mut crate::Node, now| {
+    let later = |node: &mut node::Node, now| {
         let policy = node.access().policy().clone();
         let files = ::policy::files::with(&policy.files.unwrap(), "broadcast", "on\nonly mdns\n");
         node.access_mut()

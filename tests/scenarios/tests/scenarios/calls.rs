@@ -1,9 +1,8 @@
 //! Calls through the DHT: who gets an answer, and the limits on their effects. The simulator runs
 //! them through real NATs.
 
-use crate::tests::lab::{Lab, UNIX_S, any_member, enter_dht, entered, tell};
-use call::limits::MEETING_TIME;
-use certificates::Store;
+use super::lab::Store;
+use crate::lab::{Lab, UNIX_S, any_member, enter_dht, entered, tell};
 use dht::session::{Event as DhtEvent, Request as DhtRequest};
 use keys::Identity;
 use membership::limits::{
@@ -11,6 +10,7 @@ use membership::limits::{
 };
 use membership::{JoinError, RendezvousParams};
 use nat::Remote;
+use node::limits::MEETING_TIME;
 use overlay::limits::{CALL_AGE_MAX_S, CALL_TIME};
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -176,7 +176,7 @@ fn why_says_that_a_whole_call_has_had_no_answer() {
         (20 * CALL_TIME, true),
     ] {
         lab.run(time);
-        let why = lab.machines[0].node.status().why(&lab.id(1), lab.now);
+        let why = lab.machines[0].node.peering().why(&lab.id(1), lab.now);
         let reason = why.unwrap().reason.to_string();
         assert_eq!(
             reason.contains("nor through the DHT"),
@@ -207,7 +207,7 @@ fn only_members_and_holders_of_open_invites_learn_our_addresses() {
     enter_dht(&mut lab);
     let [open, used] = [(); 2].map(|()| lab.invite(0, &any_member()));
     lab.apply(&used, "used");
-    lab.command(0, |node, now| node.revoke("former", now))
+    lab.command(0, |node, now| node.membership_mut().revoke("former", now))
         .unwrap();
     lab.run(2 * ENROLMENT_LIFE);
 

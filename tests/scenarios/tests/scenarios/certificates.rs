@@ -1,14 +1,15 @@
 //! Certificates for HTTPS: who gets them, and how they outlast absent admins.
 
-use crate::tests::lab::Lab;
-use crate::tests::log::{agreed, sentences};
-use crate::tests::service::{publish, web};
-use crate::{DropReason, Node};
+use crate::lab::Lab;
+use crate::log::{agreed, sentences};
+use crate::service::{publish, web};
 use certificates::limits::CERTIFICATE_PATIENCE;
 use certificates::x509::{self, DAY_S, Key};
 use component::state::StateFile;
 use component::{CommandError, Event};
 use naming::PublishedService;
+use node::DropReason;
+use node::fixture::Internals;
 use problem::CertificateError;
 use std::time::Duration;
 use wire::Name;
@@ -61,13 +62,12 @@ fn advance_to(lab: &mut Lab, day: u64) {
 fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError> {
     let node = &lab.machines[at].node;
     let certificate = node.certificates().certificate(&name(label), lab.now)?;
-    Ok(certificate.expires_s / DAY_S - node.network_s(lab.now) / DAY_S)
+    Ok(certificate.expires_s / DAY_S - node.membership().clock().network_s(lab.now) / DAY_S)
 }
 
 fn intermediate_days_left(lab: &Lab, at: usize) -> u32 {
     let node = &lab.machines[at].node;
-    let store = &node.certificates.as_ref().unwrap().store;
-    store.intermediate_end() - node.today(lab.now)
+    node.certificates().intermediate_days_left(lab.now)
 }
 
 fn problems(lab: &Lab, at: usize) -> String {
@@ -154,7 +154,7 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
 
 #[test]
 fn a_public_member_gets_no_certificate() {
-    let mut lab = started(crate::tests::open::garden().0);
+    let mut lab = started(crate::open::garden().0);
     let own = lab.view(1).own.name;
     let refused = lab.command(1, |node, now| {
         node.certificates_mut().request_certificate(&own, now)
@@ -179,8 +179,7 @@ fn a_public_member_gets_no_certificate() {
 #[test]
 fn an_ephemeral_member_gets_short_certificates_without_an_attestation() {
     let mut lab = Lab::with(&["b"]);
-    let runner =
-        crate::tests::ephemeral::join(&mut lab, &crate::tests::ephemeral::ephemeral(), "ci");
+    let runner = crate::ephemeral::join(&mut lab, &crate::ephemeral::ephemeral(), "ci");
     let mut lab = started(lab);
     serve(&mut lab, runner, web());
     assert_eq!(days_left(&lab, runner, "web"), Ok(29));
@@ -229,7 +228,8 @@ fn no_intermediate_of_a_former_admin_lasts_beyond_weeks() {
     serve(&mut lab, 1, web());
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     advance_to(&mut lab, 100);
-    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().demote("b", now))
+        .unwrap();
     lab.run(SECOND);
 
     // The founder's own keys must not last longer either: it may erase the root key.
@@ -343,17 +343,23 @@ fn a_lost_ledger_does_not_count_as_one_of_version_0_2() {
 #[test]
 fn a_lent_root_key_gives_the_connected_servers_certificates_for_a_year() {
     let mut lab = started(Lab::with(&["b"]));
-    let copies = lab.command(0, |node, now| node.recovery_keys(None, now));
-    lab.command(0, Node::erase_root_key).unwrap();
+    let copies = lab.command(0, |node, now| {
+        node.membership_mut().recovery_keys(None, now)
+    });
+    lab.command(0, |node, now| node.certificates_mut().erase_root_key(now))
+        .unwrap();
     serve(&mut lab, 1, web());
     advance_to(&mut lab, 10);
     assert_eq!(days_left(&lab, 1, "web"), Ok(19));
     assert!(problems(&lab, 0).contains("hopmesh ca extend"));
 
     lab.command(0, |node, now| {
-        node.lend_root_key(&copies.unwrap()).unwrap();
+        node.components_mut()
+            .membership
+            .lend_root_key(&copies.unwrap())
+            .unwrap();
         node.use_lent_root_key(now);
-        node.return_root_key();
+        node.end_call();
     });
     lab.run(5 * SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
@@ -430,7 +436,9 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
         .authority(lab.now)
         .unwrap();
     let copies = lab
-        .command(0, |node, now| node.recovery_keys(None, now))
+        .command(0, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
     lab.machines[0].is_up = false;
     start(&mut lab, 1);
@@ -447,7 +455,7 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
         lab.machines[2].node.certificates().authority(lab.now),
         Err(CertificateError::NoAdmin)
     );
-    lab.command(2, |node, now| node.recover(&copies, now))
+    lab.command(2, |node, now| node.membership_mut().recover(&copies, now))
         .unwrap();
     lab.run(SECOND);
     assert_eq!(
@@ -492,7 +500,7 @@ fn a_flood_of_requests_is_limited() {
 
 #[test]
 fn an_admin_certifies_names_in_other_shards() {
-    let mut lab = started(crate::tests::sharding::crowded());
+    let mut lab = started(crate::sharding::crowded());
     let known = lab.machines[0].node.naming().zone().known;
     let is_elsewhere = |label: &String| !known.covers(wire::ShardKey::of_name(label));
     let label = (0..100)

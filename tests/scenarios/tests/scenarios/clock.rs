@@ -1,10 +1,10 @@
 //! Wrong wall clocks and absent admins neither open a machine nor lock it out.
 
-use crate::tests::lab::{Lab, UNIX_S, any_member, enter_dht};
-use crate::tests::policy::{document, only, publish, reaches};
-use crate::tests::revision::range;
-use crate::tests::service::{self, seen, web};
-use certificates::Store;
+use super::lab::Store;
+use crate::lab::{Lab, UNIX_S, any_member, enter_dht};
+use crate::policy::{document, only, publish, reaches};
+use crate::revision::range;
+use crate::service::{self, seen, web};
 use membership::JoinError;
 use membership::limits::EPOCH_PAUSE;
 use std::time::Duration;
@@ -79,7 +79,8 @@ fn policies_and_revocations_apply_whatever_the_clocks_show() {
     with_each_wrong_clock(&["b", "c", "d"], |lab, wrong| {
         publish(lab, 0, &only(&["node:d"])).unwrap();
         assert!(!reaches(lab, 2, wrong) && reaches(lab, 3, wrong));
-        lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+            .unwrap();
         lab.run(2 * EPOCH_PAUSE);
         assert!(!reaches(lab, 3, wrong));
         assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [2; 3]);
@@ -150,7 +151,8 @@ fn nodes_with_different_dates_and_new_addresses_meet_through_the_dht() {
     // It also misses a new network secret.
     lab.machines[1].is_up = false;
     lab.enrol("c");
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(2 * EPOCH_PAUSE);
     for at in [0, 1] {
         lab.machines[at].is_up = false;
@@ -213,7 +215,7 @@ fn members_cannot_revive_an_invite_by_outvoting_the_clock_of_its_admin() {
     lab.set_clock(0, 2 * HOUR_S);
     lab.run(3 * SECOND);
     assert!(
-        lab.machines[0].node.network_s(lab.now) < invite.expires_s,
+        lab.machines[0].node.membership().clock().network_s(lab.now) < invite.expires_s,
         "the admin is outvoted"
     );
     let late = lab.apply(&invite, "late");
@@ -229,7 +231,7 @@ fn one_member_cannot_change_the_time_of_an_admin() {
     let mut lab = Lab::with(&["b"]);
     lab.set_clock(1, YEAR_S);
     lab.run(10 * SECOND);
-    assert!(lab.machines[0].node.network_s(lab.now) < UNIX_S + 60);
+    assert!(lab.machines[0].node.membership().clock().network_s(lab.now) < UNIX_S + 60);
 }
 
 #[test]
@@ -241,11 +243,9 @@ fn status_names_peers_whose_clocks_differ() {
     ] {
         let mut lab = Lab::with(&["b", "c"]);
         let set = |lab: &mut Lab, unix_s| {
-            ahead.iter().for_each(|at| {
-                lab.command(*at, |node, now| {
-                    node.clock_mut().handle_wall_clock(unix_s, now)
-                })
-            });
+            ahead
+                .iter()
+                .for_each(|at| lab.command(*at, |node, now| node.handle_wall_clock(unix_s, now)));
         };
         set(&mut lab, UNIX_S + 7200);
         begin.iter().for_each(|at| lab.restart(*at));

@@ -1,6 +1,6 @@
 //! Operators' commands, and the reasons for rejecting them.
 
-use crate::tests::lab::{Lab, any_member};
+use crate::lab::{Lab, any_member};
 use component::limits::PINGS_MAX;
 use component::{CommandError, Event, Selected};
 use keys::Identity;
@@ -31,10 +31,11 @@ fn with_an_admin() -> Lab {
 #[test]
 fn the_next_joiner_does_not_get_the_address_of_a_revoked_machine() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(3 * SECOND);
     let next = lab.enrol("d");
-    let claims = lab.machines[next].node.claims();
+    let claims = lab.machines[next].node.membership().claims();
     assert_eq!(IpAddr::from(claims.ipv4.addr()), address("10.7.0.4"));
 }
 
@@ -47,8 +48,10 @@ fn an_unavailable_address_is_not_assigned() {
     };
     lab.invite(0, &promised);
     let mut assign = |to: &str| {
-        lab.command(0, |node, now| node.assign("b", address(to), now))
-            .unwrap_err()
+        lab.command(0, |node, now| {
+            node.membership_mut().assign("b", address(to), now)
+        })
+        .unwrap_err()
     };
     for taken in ["10.7.0.1", "10.7.0.3", "10.7.0.60"] {
         assert!(
@@ -70,7 +73,9 @@ fn an_unavailable_address_is_not_assigned() {
     assert!(matches!(assign("fd00::5"), CommandError::Ipv6(..)));
     lab.run(SECOND);
     assert_eq!(lab.mesh(1)[0], address("10.7.0.2"));
-    let kept = lab.command(0, |node, now| node.assign("b", address("10.7.0.2"), now));
+    let kept = lab.command(0, |node, now| {
+        node.membership_mut().assign("b", address("10.7.0.2"), now)
+    });
     assert!(
         kept.is_ok(),
         "assigning a node its current address must succeed"
@@ -81,13 +86,17 @@ fn an_unavailable_address_is_not_assigned() {
 fn only_admins_invite_assign_and_revoke() {
     let mut lab = Lab::with(&["b", "c"]);
     let invite = lab
-        .command(1, |node, now| node.invite(&any_member(), now))
+        .command(1, |node, now| {
+            node.membership_mut().invite(&any_member(), now)
+        })
         .unwrap_err();
     let assign = lab
-        .command(1, |node, now| node.assign("c", address("10.7.0.9"), now))
+        .command(1, |node, now| {
+            node.membership_mut().assign("c", address("10.7.0.9"), now)
+        })
         .unwrap_err();
     let revoke = lab
-        .command(1, |node, now| node.revoke("c", now))
+        .command(1, |node, now| node.membership_mut().revoke("c", now))
         .unwrap_err();
     assert_eq!(
         [invite, assign, revoke],
@@ -103,14 +112,15 @@ fn only_admins_invite_assign_and_revoke() {
 fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
     let mut lab = with_an_admin();
     let refused = lab
-        .command(1, |node, now| node.revoke("a", now))
+        .command(1, |node, now| node.membership_mut().revoke("a", now))
         .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
     let oneself = lab
-        .command(0, |node, now| node.revoke("a", now))
+        .command(0, |node, now| node.membership_mut().revoke("a", now))
         .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
     assert!(lab.view(1).is_revoked);
     assert!(!lab.connected(0, 1) && !lab.connected(2, 1));
@@ -132,9 +142,12 @@ fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
     let before = lab.mesh(2)[0];
     let founder = lab.machines[0].remote;
     lab.lose = Box::new(move |flight| flight.from == founder || flight.to == founder);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
-    lab.command(1, |node, now| node.assign("c", address("10.7.0.99"), now))
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
+    lab.command(1, |node, now| {
+        node.membership_mut().assign("c", address("10.7.0.99"), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(
         lab.mesh(2)[0],
@@ -159,7 +172,8 @@ fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
 #[test]
 fn a_leaving_node_is_removed_everywhere() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(1, |node, now| node.leave(false, now)).unwrap();
+    lab.command(1, |node, now| node.membership_mut().leave(false, now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.machines[1].events.last(), Some(&Event::SelfRevoked));
     for at in [0, 2] {
@@ -178,22 +192,25 @@ fn a_leaving_node_is_removed_everywhere() {
         .command(1, |node, now| node.peering_mut().ping("a", SECOND, now))
         .unwrap_err();
     assert_eq!(again, CommandError::Revoked);
-    let assigned = lab.command(0, |node, now| node.assign("c", address("10.7.0.2"), now));
+    let assigned = lab.command(0, |node, now| {
+        node.membership_mut().assign("c", address("10.7.0.2"), now)
+    });
     assert!(assigned.is_ok(), "the address must be free again");
 }
 
 #[test]
 fn the_last_root_leaves_only_by_force() {
     let mut lab = Lab::new();
-    lab.command(0, |node, now| node.leave(false, now))
+    lab.command(0, |node, now| node.membership_mut().leave(false, now))
         .expect("a root without members may leave");
     let mut lab = Lab::with(&["b"]);
     assert_eq!(
-        lab.command(0, |node, now| node.leave(false, now)),
+        lab.command(0, |node, now| node.membership_mut().leave(false, now)),
         Err(CommandError::LastRoot)
     );
     assert!(lab.connected(0, 1));
-    lab.command(0, |node, now| node.leave(true, now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().leave(true, now))
+        .unwrap();
     lab.run(SECOND);
     assert!(lab.view(0).is_revoked && !lab.connected(1, 0));
 }

@@ -1,7 +1,7 @@
 //! A node whose ledger has lost entries on disk, or has no room for more.
 
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::reaches;
+use crate::lab::{Lab, any_member};
+use crate::policy::reaches;
 use component::CommandError;
 use component::state::StateFile;
 use ledger::{Cause, Decision, Statement, StoredLedger};
@@ -21,15 +21,19 @@ fn after_a_revocation(off: &[usize]) -> (Lab, usize) {
     let before = lab.ledger(FOUNDER).len() as usize;
 
     let name = "nas".parse().unwrap();
-    lab.command(FOUNDER, |node, now| node.rename(Some("server"), name, now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().rename(Some("server"), name, now)
+    })
+    .unwrap();
     revoke(&mut lab).unwrap();
     lab.run(SETTLE);
     (lab, before)
 }
 
 fn revoke(lab: &mut Lab) -> Result<(), CommandError> {
-    let revoked = lab.command(FOUNDER, |node, now| node.revoke("stolen", now));
+    let revoked = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("stolen", now)
+    });
     revoked.map(drop)
 }
 
@@ -56,8 +60,10 @@ fn has_packets(lab: &mut Lab, one: usize, other: usize) -> bool {
 
 fn dismiss_damage(lab: &mut Lab) {
     let damage = [LEDGER_DAMAGE.to_owned()];
-    lab.command(FOUNDER, |node, now| node.dismiss(&damage, now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().dismiss(&damage, now)
+    })
+    .unwrap();
     lab.run(SETTLE);
 }
 
@@ -134,7 +140,13 @@ fn an_invite_from_before_the_damage_admits_no_machine() {
 
     dismiss_damage(&mut lab);
     assert_eq!(lab.ledger(FOUNDER).unspent_invites().count(), 0);
-    assert!(lab.machines[FOUNDER].node.select("stranger").is_err());
+    assert!(
+        lab.machines[FOUNDER]
+            .node
+            .membership()
+            .select("stranger")
+            .is_err()
+    );
 }
 
 #[test]
@@ -159,10 +171,10 @@ fn the_root_key_revokes_if_its_holder_has_no_room_left() {
     let files = &mut lab.machines[FOUNDER].files;
     files.insert(StateFile::Ledger, ledger.stored().into_bytes());
     lab.restart(FOUNDER);
-    let epoch = lab.machines[FOUNDER].node.epoch();
+    let epoch = lab.machines[FOUNDER].node.membership().epoch();
 
     revoke(&mut lab).unwrap();
     lab.run(SETTLE);
     assert!(lab.ledger(FOUNDER).is_removed(&lab.id(STOLEN)));
-    assert_eq!(lab.machines[FOUNDER].node.epoch(), epoch + 1);
+    assert_eq!(lab.machines[FOUNDER].node.membership().epoch(), epoch + 1);
 }

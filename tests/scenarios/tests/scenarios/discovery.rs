@@ -1,16 +1,17 @@
 //! Discovery by address records alone, and the limits of their effect.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, GROUP, Lab, enter_dht, entered, tell};
-use certificates::Store;
+use super::lab::Store;
+use crate::lab::{Flight, GROUP, Lab, enter_dht, entered, tell};
 use dht::session::{Event as DhtEvent, Request as DhtRequest};
 use keys::Identity;
 use nat::Remote;
+use node::DropReason;
+use overlay::Carriers;
+use overlay::fixture::{self, AddressRecordSource};
 use overlay::limits::{
     ADDRESS_ONLY_PEER_LIFE, ADDRESS_ONLY_PEERS_MAX, ADDRESS_RECORD_LIMITS,
     ADDRESS_RECORD_URGENT_TIME, BEACON_INTERVAL, BEACON_INTERVAL_IDLE, DHT_LOOKUPS_MAX,
 };
-use overlay::{AddressRecordSource, Carriers, Received};
 use std::net::SocketAddr;
 use std::time::Duration;
 use wire::address_record::{AddressRecord, AddressRecordBody, SealKey};
@@ -96,12 +97,8 @@ fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRe
 }
 
 fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
-    let received = Received::new(address_record, source, None);
     lab.command(at, |node, now| {
-        node.with_peering(
-            |peering, context| peering.route_record(Ok(received), context, now),
-            now,
-        )
+        fixture::receive(&mut node.peering_mut(), address_record, source, now)
     });
 }
 
@@ -129,8 +126,7 @@ fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
 
 fn hear(lab: &mut Lab, at: usize, bytes: &[u8], from: &str) {
     lab.command(at, |node, now| {
-        node.peering_mut()
-            .handle_group(bytes, from.parse().unwrap(), now)
+        node.handle_group(bytes, from.parse().unwrap(), now)
     });
 }
 
@@ -152,7 +148,7 @@ fn beacons_alone_find_a_node_with_stale_addresses() {
 #[test]
 fn netcheck_counts_the_beacons_of_other_members() {
     let mut lab = Lab::with(&["b"]);
-    let beacons = |lab: &mut Lab| lab.command(0, |node, now| node.status().netcheck(now).beacons);
+    let beacons = |lab: &mut Lab| lab.command(0, |node, now| node.peering().netcheck(now).beacons);
     assert_eq!(beacons(&mut lab), None);
     carriers(&mut lab, LAN);
     lab.run(12 * SECOND);
@@ -163,8 +159,7 @@ fn netcheck_counts_the_beacons_of_other_members() {
 fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
     let mut lab = scattered(&["b"]);
     lab.command(0, |node, now| {
-        node.peering_mut()
-            .handle_dht(DhtEvent::State(entered()), now);
+        node.handle_dht(DhtEvent::State(entered()), now);
     });
     lab.run(600 * SECOND);
     assert!(lab.sent.iter().all(|flight| stage(flight).is_none()));
@@ -259,7 +254,7 @@ fn an_urgent_attempt_that_can_send_nothing_is_not_repeated_at_every_poll() {
         lab.command(0, |_node, _now| ());
     }
 
-    let peers = &lab.machines[0].node.transport.peers;
+    let peers = lab.machines[0].node.components().peering.peers();
     assert_eq!(peers.get(&stranger.node()).unwrap().unanswered(), Some(1));
 }
 
@@ -310,7 +305,8 @@ fn a_stale_address_record_does_not_win() {
 #[test]
 fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     lab.sent.clear();
     told(
@@ -499,7 +495,8 @@ fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     );
 
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     let key = SealKey::who(lab.machines[0].network().secrets.current());
     let ask = address_record(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
@@ -585,7 +582,7 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
     enter_dht(&mut lab);
     let own = Slot::of_address_record(
         lab.machines[0].network().secrets.current(),
-        rendezvous::day(crate::tests::lab::UNIX_S),
+        rendezvous::day(crate::lab::UNIX_S),
         &lab.id(0),
     );
     let first = lab.machines[0].dht.iter().find_map(|request| {
@@ -665,11 +662,7 @@ fn foreign_values_in_a_slot_are_ignored() {
     enter_dht(&mut lab);
     lab.run(8 * SECOND);
     let secret = lab.machines[0].network().secrets.current();
-    let slot = Slot::of_address_record(
-        secret,
-        rendezvous::day(crate::tests::lab::UNIX_S),
-        &lab.id(1),
-    );
+    let slot = Slot::of_address_record(secret, rendezvous::day(crate::lab::UNIX_S), &lab.id(1));
     // Any member could write there: its own address record, or garbage.
     let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
     for bytes in [foreign, vec![], vec![7; 352]] {
@@ -708,7 +701,7 @@ fn dht_nodes_are_asked_for_our_address_and_report_it() {
 #[test]
 fn a_joiner_finds_its_issuer_on_the_lan() {
     let mut lab = Lab::new();
-    let invite = lab.invite(0, &crate::tests::lab::any_member());
+    let invite = lab.invite(0, &crate::lab::any_member());
     // All addresses of the invite are dead.
     lab.carry(0, 100);
     let applicant = lab.apply(&invite, "b");

@@ -1,10 +1,10 @@
 //! The DNS records and name servers that admins enter.
 
-use crate::limits::POLICY_SNAPSHOT_INTERVAL;
-use crate::tests::lab::Lab;
-use crate::tests::log::{lines, log};
-use crate::tests::policy::{self as rules, heal, isolate, reaches};
-use crate::tests::service::{name, publish, web};
+use crate::lab::Lab;
+use crate::log::{lines, log};
+use crate::policy::{self as rules, heal, isolate, reaches};
+use crate::service::{name, publish, web};
+use access::limits::POLICY_SNAPSHOT_INTERVAL;
 use component::CommandError;
 use naming::PublishError;
 use policy::dns::{Change, DnsError};
@@ -107,9 +107,11 @@ fn a_former_admins_dns_entries_stay_if_the_founder_knew_them() {
             .for_each(|name| add(&mut lab, 1, name, "x").unwrap());
         isolate(&mut lab, 0);
         if is_demoted {
-            lab.command(0, |node, now| node.demote("b", now)).unwrap();
+            lab.command(0, |node, now| node.membership_mut().demote("b", now))
+                .unwrap();
         } else {
-            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+            lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+                .unwrap();
         }
         add(&mut lab, 1, "late", "x").unwrap();
         assert!(names(&lab, 2).contains(&"late".to_owned()));
@@ -144,7 +146,10 @@ fn records_and_services_do_not_take_each_others_names() {
         Err(PublishError::ReservedName(name("web")))
     );
     let joiner = lab.enrol("web");
-    assert_eq!(lab.machines[joiner].node.claims().name, name("web-2"));
+    assert_eq!(
+        lab.machines[joiner].node.membership().claims().name,
+        name("web-2")
+    );
 
     change(
         &mut lab,
@@ -169,7 +174,8 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
         Err(DnsError::OutsideMesh(outside.parse().unwrap()).into())
     );
     lab.command(0, |node, now| {
-        node.approve_route("b", "192.168.9.0/24".parse().unwrap(), now)
+        node.naming_mut()
+            .approve_route("b", "192.168.9.0/24".parse().unwrap(), now)
     })
     .unwrap();
     forward(&mut lab, outside).unwrap();
@@ -189,10 +195,14 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
             .machines()
             .eq([&name("b")])
     );
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SETTLE);
     let joiner = lab.enrol("b");
-    assert_eq!(lab.machines[joiner].node.claims().name, name("b-2"));
+    assert_eq!(
+        lab.machines[joiner].node.membership().claims().name,
+        name("b-2")
+    );
 }
 
 #[test]
@@ -205,12 +215,21 @@ fn no_new_machine_takes_the_name_of_a_record_or_of_the_target_of_an_alias() {
         Change::Add("git".parse().unwrap(), "CNAME b".parse().unwrap()),
     )
     .unwrap();
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SETTLE);
-    let refused_to_provisional = &lab.machines[2].node.members().policy_names;
-    assert!(refused_to_provisional.contains(&name("vault")));
+    assert!(
+        lab.machines[2]
+            .node
+            .membership()
+            .members()
+            .is_in_policy(&name("vault"))
+    );
     let joiner = lab.enrol("b");
-    assert_eq!(lab.machines[joiner].node.claims().name, name("b-2"));
+    assert_eq!(
+        lab.machines[joiner].node.membership().claims().name,
+        name("b-2")
+    );
 }
 
 /// The machines whose instances the founder lists for the service `web`.
@@ -249,8 +268,10 @@ fn only_an_admin_gives_the_target_of_an_alias_an_owner() {
         Err(PublishError::ReservedName(name("web")))
     );
 
-    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().delegate("b", vec![name("web")], now)
+    })
+    .unwrap();
     lab.run(SETTLE);
     assert_eq!(publishers(&lab), ["b"]);
 }
@@ -299,7 +320,8 @@ fn a_void_dns_entry_holds_no_rules_back() {
         lab.run(SETTLE);
 
         isolate(&mut lab, 0);
-        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().demote("b", now))
+            .unwrap();
         add(&mut lab, 1, "note", "x").unwrap();
         heal(&mut lab);
         let void = &lab.machines[2].node.access().policy().void;

@@ -1,7 +1,7 @@
 //! The DNS names and URLs of members: their record, and their way into invites.
 
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::open::garden;
+use crate::lab::{Lab, any_member};
+use crate::open::garden;
 use nat::Remote;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,8 +14,8 @@ fn parse(texts: &[&str]) -> Vec<Endpoint> {
 }
 
 fn publish(lab: &mut Lab, at: usize, texts: &[&str]) {
-    lab.command(at, |node, now| {
-        node.peering_mut().handle_endpoints(parse(texts), now)
+    lab.command(at, |node, _| {
+        node.peering_mut().handle_endpoints(parse(texts))
     });
     lab.run(5 * SECOND);
 }
@@ -36,6 +36,7 @@ fn endpoints_spread_survive_a_restart_and_can_be_removed() {
     assert_eq!(
         lab.machines[1]
             .node
+            .components()
             .directory
             .registry()
             .of_kind(Kind::Endpoints)
@@ -92,7 +93,9 @@ fn a_link_has_no_endpoints_of_public_members() {
     publish(&mut lab, 0, &["a.example:1"]);
     publish(&mut lab, 1, &["b.example:1"]);
     for at in [0, 1] {
-        let link = lab.command(at, |node, now| node.link(now)).unwrap();
+        let link = lab
+            .command(at, |node, now| node.membership_mut().link(now))
+            .unwrap();
         assert_eq!(link.endpoints, parse(&["a.example:1"]));
     }
 }

@@ -1,10 +1,10 @@
 //! Enrolment with an invite, and the reasons for refusing it.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, UNIX_S, any_member};
+use crate::lab::{Flight, Lab, UNIX_S, any_member};
 use component::{CommandError, Event};
 use keys::Identity;
 use membership::{InviteRequest, JoinError};
+use node::DropReason;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -86,8 +86,10 @@ fn an_address_assigned_during_enrolment_applies_on_all_nodes() {
     let lost = lab.apply(&invite, "b");
     lab.run(SECOND);
     let address = "10.7.0.77".parse().unwrap();
-    lab.command(0, |node, now| node.assign("b", address, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().assign("b", address, now)
+    })
+    .unwrap();
     let again = lab.apply_as(lab.identity_of(lost), &invite, "b", false);
     lab.run(SECOND);
     let b = lab.move_in(again);
@@ -180,7 +182,7 @@ fn an_invite_reserves_its_name_and_address() {
     };
     let invite = lab.invite(0, &promise);
     let again = lab
-        .command(0, |node, now| node.invite(&promise, now))
+        .command(0, |node, now| node.membership_mut().invite(&promise, now))
         .unwrap_err();
     assert_eq!(again, CommandError::NameTaken("printer".parse().unwrap()));
     let unnamed = InviteRequest {
@@ -188,7 +190,7 @@ fn an_invite_reserves_its_name_and_address() {
         ..promise
     };
     let again = lab
-        .command(0, |node, now| node.invite(&unnamed, now))
+        .command(0, |node, now| node.membership_mut().invite(&unnamed, now))
         .unwrap_err();
     assert!(matches!(again, CommandError::Address(_)), "{again}");
     let b = lab.enrol("printer");
@@ -205,7 +207,7 @@ fn an_invite_reserves_its_name_and_address() {
 fn an_invite_with_an_invalid_address_or_expiry_is_rejected() {
     let mut lab = Lab::new();
     let mut ask = |request: InviteRequest| {
-        lab.command(0, |node, now| node.invite(&request, now))
+        lab.command(0, |node, now| node.membership_mut().invite(&request, now))
             .unwrap_err()
     };
     for address in ["10.7.0.1", "10.7.0.255", "10.8.0.1"] {
@@ -250,13 +252,15 @@ fn an_invited_admin_can_invite_members_but_not_admins() {
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
-    let early = lab.command(b, |node, now| node.invite(&any_member(), now));
+    let early = lab.command(b, |node, now| {
+        node.membership_mut().invite(&any_member(), now)
+    });
     assert_eq!(early, Err(CommandError::LedgerMissing));
 
     lab.run(SECOND);
     assert!(lab.view(b).own.roles.admin);
     let refused = lab
-        .command(b, |node, now| node.invite(&admin, now))
+        .command(b, |node, now| node.membership_mut().invite(&admin, now))
         .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
     let invite = lab.invite(b, &any_member());
@@ -269,7 +273,9 @@ fn an_invited_admin_can_invite_members_but_not_admins() {
         "the founder must accept credentials from its admin"
     );
     let refused = lab
-        .command(c, |node, now| node.invite(&any_member(), now))
+        .command(c, |node, now| {
+            node.membership_mut().invite(&any_member(), now)
+        })
         .unwrap_err();
     assert_eq!(refused, CommandError::NotAdmin);
 }
@@ -331,7 +337,7 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.command(0, |node, now| node.handle_persisted(other, true, now));
     lab.restart(0);
 
-    let views = lab.machines[0].node.invites(lab.now);
+    let views = lab.machines[0].node.membership().invites(lab.now);
     assert!(views.len() == 1 && views[0].use_count == 0, "{views:?}");
     assert!(lab.view(0).peers.is_empty());
 }

@@ -1,12 +1,13 @@
 //! Enrolment through a relaying member, and the limits that the member enforces.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, any_member};
+use crate::lab::{Flight, Lab, any_member};
 use membership::limits::{
     ENROLMENT_LIFE, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
 use membership::{InviteRequest, JoinError};
 use nat::Remote;
+use node::DropReason;
+use node::fixture::Internals;
 use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{Datagram, ENROLMENT_FIRST_LENGTH, OVERHEAD, write_enrolment};
@@ -43,7 +44,7 @@ fn is_enrolment(flight: &Flight) -> bool {
 
 /// Whether a machine accepts the joiners of an invite.
 fn knows(lab: &Lab, at: usize, invite: &Invite) -> bool {
-    let mut keys = lab.machines[at].node.membership.invite_keys();
+    let mut keys = lab.machines[at].node.components().membership.invite_keys();
     keys.any(|(id, _)| id == invite.id)
 }
 
@@ -52,7 +53,11 @@ fn conversation(n: u8) -> u32 {
 }
 
 fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
-    lab.machines[at].node.membership.relayed_joiners()
+    lab.machines[at]
+        .node
+        .components()
+        .membership
+        .relayed_joiners()
 }
 
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
@@ -105,14 +110,14 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
     let [b, c] = [1, 2].map(|at| lab.id(at));
     lab.command(0, |node, now| {
         let mut state = node
+            .components()
             .peering
-            .link_states
             .topology()
             .state(&b)
             .expect("b must have advertised its links")
             .clone();
         (state.is_anchor, state.profile.translates) = (false, true);
-        node.take_link_state(b, state, now);
+        node.peering_mut().handle_link_state(b, state, now);
     });
     let invite = lab.invite(0, &any_member());
     let [at_a, at_c] = [0, 2].map(|at| lab.machines[at].remote.candidate().unwrap());
@@ -149,7 +154,7 @@ fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
     lab.machines[0].disk = Some(false);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    lab.command(0, |node, _| node.forget_invite(&invite.id));
+    lab.command(0, |node, _| node.membership_mut().forget_invite(&invite.id));
     lab.run(SECOND);
     assert!(!knows(&lab, 1, &invite));
     let applicant = lab.apply(&invite, "c");
@@ -225,7 +230,8 @@ fn relaying_for_an_admin_ends_with_its_revocation() {
         (numbers(&lab, 1).len(), lab.drops(1, DropReason::BadMac1)),
         (1, 0)
     );
-    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.run(ENROLMENT_LIFE + 5 * SECOND);
     assert!(numbers(&lab, 1).is_empty());
     lab.arrive(&flight);

@@ -3,9 +3,9 @@
 mod administration;
 mod returning;
 
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::reaches;
-use crate::tests::service::{name, publish, seen, web};
+use crate::lab::{Lab, any_member};
+use crate::policy::reaches;
+use crate::service::{name, publish, seen, web};
 use component::Event;
 use directory::limits::{ENDED_EPHEMERALS_MAX, EPHEMERAL_RENEWAL, LEASES_DELAY};
 use keys::Identity;
@@ -75,10 +75,16 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
             .any(|id| bytes.windows(id.len()).any(|part| part == *id))
     };
     let node = &lab.machines[at].node;
-    assert!(node.members().chain(&gone).is_none(), "credential at {at}");
-    assert!(!node.transport.peers.contains_key(&gone), "peer at {at}");
     assert!(
-        node.peering.link_states.topology().state(&gone).is_none(),
+        node.membership().members().chain(&gone).is_none(),
+        "credential at {at}"
+    );
+    assert!(
+        !node.components().peering.peers().contains_key(&gone),
+        "peer at {at}"
+    );
+    assert!(
+        node.components().peering.topology().state(&gone).is_none(),
         "links at {at}"
     );
     assert!(
@@ -91,6 +97,7 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     );
     let is_trace = |record: &Record| mentions(record.bytes());
     let records = node
+        .components()
         .directory
         .registry()
         .iter()
@@ -122,7 +129,13 @@ fn it_stays_a_member_while_all_admins_are_off() {
     let mut lab = lab_with_runner();
     lab.machines[0].is_up = false;
     lab.run(4 * LEASE);
-    assert!(lab.machines[1].node.directory.has_lease(lab.id(2)));
+    assert!(
+        lab.machines[1]
+            .node
+            .components()
+            .directory
+            .has_lease(lab.id(2))
+    );
     assert!(
         !lab.machines[1]
             .events
@@ -141,6 +154,7 @@ fn its_leases_add_up_to_less_than_two_bytes_a_second() {
     let lab = lab_with_runner();
     let lease = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .of_owner(Kind::Member, lab.id(2))
@@ -189,7 +203,8 @@ fn it_disappears_at_once_when_it_stops_or_leaves() {
     for leaves in [false, true] {
         let mut lab = lab_with_runner();
         if leaves {
-            lab.command(2, |node, now| node.leave(false, now)).unwrap();
+            lab.command(2, |node, now| node.membership_mut().leave(false, now))
+                .unwrap();
         }
         shut_down(&mut lab, 2);
         lab.run(7 * SECOND);
@@ -213,7 +228,7 @@ fn a_joiner_that_never_starts_disappears_too() {
     lab.restart(0);
     lab.run(SECOND);
     assert!(
-        lab.machines[0].node.select("ci").is_err(),
+        lab.machines[0].node.membership().select("ci").is_err(),
         "the used invite must not bring it back"
     );
     lab.run(MINUTE);
@@ -254,7 +269,11 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
         lab.restart(2);
         lab.run(2 * LEASE);
         assert!(
-            (0..2).all(|at| lab.machines[at].node.directory.has_lease(lab.id(2))),
+            (0..2).all(|at| lab.machines[at]
+                .node
+                .components()
+                .directory
+                .has_lease(lab.id(2))),
             "{ahead_s}"
         );
         lab.machines[2].is_up = false;
@@ -309,7 +328,7 @@ fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u1
 /// The numbers of things that a machine holds, and the size of its state files in bytes.
 fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
     let node = &lab.machines[at].node;
-    let registry = node.directory.registry();
+    let registry = node.components().directory.registry();
     let remembered = |kind: Kind| {
         registry
             .sequences()
@@ -322,9 +341,9 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
     assert!(sighting_pages <= 2 && node.presence().reported_sightings().is_empty());
     let counts = [
         lab.view(at).peers.len(),
-        node.transport.peers.len(),
-        node.peering.link_states.topology().states().count(),
-        node.membership.invites().len(),
+        node.components().peering.peers().len(),
+        node.components().peering.topology().states().count(),
+        node.components().membership.issued_invites().len(),
         registry.len() - sighting_pages,
         registry.in_shard(),
     ];

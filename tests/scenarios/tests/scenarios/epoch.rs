@@ -1,14 +1,16 @@
 //! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline
 //! members catch up.
 
-use crate::DropReason;
-use crate::tests::authority::revocation;
-use crate::tests::lab::{Flight, Lab, enter_dht};
-use certificates::Store;
+use super::lab::Store;
+use crate::authority::revocation;
+use crate::lab::{Flight, Lab, enter_dht};
 use component::Event;
 use keys::limits::EARLIER_SECRETS_MAX;
 use ledger::{Decision, Entry};
 use membership::limits::{EPOCH_PAUSE, SECRET_LOST_AFTER};
+use node::DropReason;
+use node::fixture::Internals;
+use overlay::fixture;
 use std::time::Duration;
 use wire::control::Message;
 use wire::datagram::{AddressRecordStage, Datagram, write_initiation};
@@ -24,13 +26,20 @@ fn epoch(lab: &Lab, at: usize) -> u32 {
 
 fn secret(lab: &mut Lab, at: usize) -> [u8; 32] {
     lab.command(at, |node, _| {
-        *node.membership.members().network.secrets.current().bytes()
+        *node
+            .components()
+            .membership
+            .members()
+            .network()
+            .secrets
+            .current()
+            .bytes()
     })
 }
 
 /// The epoch of the latest key in a machine's ledger.
 fn committed(lab: &Lab, at: usize) -> u32 {
-    let ledger = &lab.machines[at].node.members().ledger;
+    let ledger = &lab.machines[at].node.membership().members().ledger();
     ledger.network_key().unwrap().epoch
 }
 
@@ -47,7 +56,8 @@ fn heal(lab: &mut Lab) {
 fn roll(lab: &mut Lab, name: &str) {
     let before = epoch(lab, 0);
     lab.enrol(name);
-    lab.command(0, |node, now| node.revoke(name, now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke(name, now))
+        .unwrap();
     lab.run(EPOCH_PAUSE + SECOND);
     assert_eq!(epoch(lab, 0), before + 1);
 }
@@ -64,7 +74,8 @@ fn tell(lab: &mut Lab, from: usize, to: usize, message: EpochMessage) {
 fn a_revocation_gives_all_others_a_new_secret_at_once() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     let before = secret(&mut lab, 0);
-    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!(
         (0..4).map(|at| epoch(&lab, at)).collect::<Vec<_>>(),
@@ -90,7 +101,8 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
 fn a_new_secret_is_used_only_after_its_entry_is_on_disk() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = None;
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.finish_writes(0);
     lab.run(SECOND);
     assert_eq!((committed(&lab, 0), committed(&lab, 1)), (2, 1));
@@ -105,7 +117,8 @@ fn a_new_secret_is_used_only_after_its_entry_is_on_disk() {
 #[test]
 fn secret_and_entry_survive_a_kill_at_any_moment() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     for at in [0, 1, 0, 1] {
         lab.restart(at);
         lab.run(SECOND / 50);
@@ -130,7 +143,8 @@ fn secret_and_entry_survive_a_kill_at_any_moment() {
 fn a_full_disk_only_delays_the_new_secret() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = Some(false);
-    lab.command(2, |node, now| node.leave(false, now)).unwrap();
+    lab.command(2, |node, now| node.membership_mut().leave(false, now))
+        .unwrap();
     lab.run(10 * SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (1, 1));
     lab.machines[0].disk = Some(true);
@@ -144,7 +158,8 @@ fn a_burst_of_revocations_causes_few_rotations() {
     let names = ["b", "c", "d", "e", "f"];
     let mut lab = Lab::with(&names);
     for name in &names[1..] {
-        lab.command(0, |node, now| node.revoke(name, now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().revoke(name, now))
+            .unwrap();
         lab.run(SECOND / 2);
     }
     lab.run(2 * EPOCH_PAUSE);
@@ -162,7 +177,8 @@ fn an_admin_rotates_the_secret_when_a_member_leaves() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
-    lab.command(3, |node, now| node.leave(false, now)).unwrap();
+    lab.command(3, |node, now| node.membership_mut().leave(false, now))
+        .unwrap();
     lab.run(10 * SECOND);
     for at in 0..3 {
         assert_eq!(epoch(&lab, at), 2, "{at}");
@@ -179,7 +195,8 @@ fn another_admin_rotates_the_secret_if_the_revoking_admin_vanishes() {
     lab.enrol("d");
     lab.run(3 * SECOND);
     lab.machines[0].disk = None;
-    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.finish_writes(0);
     lab.run(SECOND);
     lab.machines[0].is_up = false;
@@ -276,7 +293,7 @@ fn the_first_retry_after_a_partition_succeeds_although_both_sides_have_rotated()
 
         cut_off(&mut lab, 1);
         for (n, name) in names.iter().enumerate() {
-            lab.command(n % 2, |node, now| node.revoke(name, now))
+            lab.command(n % 2, |node, now| node.membership_mut().revoke(name, now))
                 .unwrap();
             lab.run(EPOCH_PAUSE);
         }
@@ -320,8 +337,10 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
         lab.machines[d].remote,
     ];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
-    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
-    lab.command(1, |node, now| node.revoke("e", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
+    lab.command(1, |node, now| node.membership_mut().revoke("e", now))
+        .unwrap();
     lab.run(5 * SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1), epoch(&lab, 2)), (2, 2, 2));
     assert_ne!(secret(&mut lab, 0), secret(&mut lab, 1));
@@ -408,11 +427,18 @@ fn a_secret_without_a_matching_commitment_is_rejected() {
 #[test]
 fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND);
     lab.machines[2].is_up = false;
     let old = lab.command(2, |node, _| {
-        node.membership.members().network.secrets.current().clone()
+        node.components()
+            .membership
+            .members()
+            .network()
+            .secrets
+            .current()
+            .clone()
     });
     let from = lab.machines[2].remote;
     let to = lab.machines[1].remote;
@@ -464,7 +490,8 @@ fn messages_under_earlier_secrets_are_accepted_again_after_the_node_has_run() {
 fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[2].is_up = false;
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND);
     lab.restart(2);
     lab.run(20 * SECOND);
@@ -481,7 +508,8 @@ fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
 fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.machines[3].is_up = false;
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND);
     lab.machines[2].is_up = false;
     let beacon = |lab: &mut Lab, at: usize| {
@@ -500,7 +528,13 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     let have = beacon(&mut lab, 0);
     let old_beacon_key = {
         let first = lab.command(3, |node, _| {
-            node.membership.members().network.secrets.current().clone()
+            node.components()
+                .membership
+                .members()
+                .network()
+                .secrets
+                .current()
+                .clone()
         });
         wire::SealKey::lan(&first)
     };
@@ -532,11 +566,13 @@ fn epochs_of_a_revoked_admin_are_dropped() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
-    lab.command(1, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(1, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.run(EPOCH_PAUSE + SECOND);
     assert_eq!(epoch(&lab, 2), 2);
     let mut backup = lab.ledger(1);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
 
     let late = Decision::NetworkKey {
@@ -611,7 +647,9 @@ fn a_returning_node_calls_with_an_outdated_secret() {
 fn without_calls_a_returning_node_finds_only_an_anchor_in_the_dht() {
     let mut lab = scattered_after_new_secrets();
     for (is_anchor, rounds) in [(false, 40), (true, 200)] {
-        lab.command(0, |node, _| node.peering.prober.set_anchor(is_anchor));
+        lab.command(0, |node, _| {
+            fixture::set_anchor(node.components_mut().peering, is_anchor)
+        });
         lab.restart(2);
         enter_dht(&mut lab);
         let mut store = Store::default();
@@ -620,7 +658,9 @@ fn without_calls_a_returning_node_finds_only_an_anchor_in_the_dht() {
             if lab.connected(2, 0) {
                 break;
             }
-            lab.command(0, |node, _| node.peering.prober.set_anchor(is_anchor));
+            lab.command(0, |node, _| {
+                fixture::set_anchor(node.components_mut().peering, is_anchor)
+            });
             store.run(&mut lab, 8);
         }
         assert_eq!(lab.connected(2, 0), is_anchor);

@@ -1,13 +1,13 @@
 //! Exits: any member may offer to be one, each user selects one, and no traffic passes through
 //! another.
 
-use crate::DropReason;
-use crate::tests::lab::{Lab, packet};
-use crate::tests::policy;
+use crate::lab::{Lab, packet};
+use crate::policy;
 use component::CommandError;
 use fastpath::{ByFamily, Outbound};
 use ipnet::IpNet;
 use naming::{ExitChoice, ExitState, HostNetworks};
+use node::DropReason;
 use problem::RoleReason;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -219,7 +219,8 @@ fn a_lost_exit_is_reported_and_not_replaced() {
     offer(&mut lab, 1, &[]);
     assert!(stays(&mut lab, 2, SITES[0]), "the packet must not be sent");
     assert!(problem(&lab).unwrap().contains("is no longer an exit"));
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));
     assert_eq!(

@@ -1,8 +1,8 @@
 //! The users of an exit share its rate in each direction, and an idle exit sleeps.
 
-use crate::DropReason;
-use crate::tests::lab::{Lab, packet};
+use crate::lab::{Lab, packet};
 use naming::ExitParams;
+use node::DropReason;
 use overlay::HopParams;
 use overlay::limits::REKEY_AFTER;
 use std::net::IpAddr;

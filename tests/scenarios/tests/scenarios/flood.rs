@@ -1,11 +1,12 @@
 //! Floods: their effect on other nodes, and how much traffic they can make a node send.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, UNIX_S, any_member};
+use crate::lab::{Flight, Lab, UNIX_S, any_member};
 use directory::limits::{REPLY_BURST, REPLY_BYTES_PER_SECOND};
 use fastpath::{Inbound, inbound};
 use membership::limits::ENROLMENT_LIFE;
 use nat::Remote;
+use node::DropReason;
+use node::fixture::Internals;
 use registry::limits::{GOSSIP_BURST, GOSSIP_INTERVAL};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -83,6 +84,7 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let held = |at: usize| {
         lab.machines[at]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)
@@ -93,8 +95,18 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     // Its Node receives the record and withdraws it, so the withdrawal is the latest version.
     assert!(held(0) >= sequence && (1..4).all(|at| held(at) == held(0)));
     assert_eq!(
-        lab.machines[0].node.directory.registry().digest(),
-        lab.machines[2].node.directory.registry().digest()
+        lab.machines[0]
+            .node
+            .components()
+            .directory
+            .registry()
+            .digest(),
+        lab.machines[2]
+            .node
+            .components()
+            .directory
+            .registry()
+            .digest()
     );
 }
 
@@ -443,7 +455,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
         name,
         sharing: Sharing::Owner,
     };
-    let signed_s = lab.machines[0].node.network_s(lab.now);
+    let signed_s = lab.machines[0].node.membership().clock().network_s(lab.now);
     let lease = Lease {
         sequence: 1 << 40,
         not_before_s: signed_s,
@@ -464,6 +476,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     assert!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)
@@ -474,6 +487,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     assert!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)

@@ -1,11 +1,11 @@
 //! Guests: address assignment, source checks and removal.
 
-use crate::DropReason;
-use crate::tests::lab::{Lab, packet};
-use crate::tests::service::{publish, web};
+use crate::lab::{Lab, packet};
+use crate::service::{publish, web};
 use component::CommandError;
 use fastpath::{Outbound, Port, SegmentBatches, Tables, outbound};
 use naming::GuestRequest;
+use node::DropReason;
 use registry::ZoneGuest;
 use routing::range::AddressError;
 use std::net::IpAddr;
@@ -184,7 +184,8 @@ fn a_requested_address_is_granted_if_it_is_free() {
         );
     }
     let assigned = lab.command(0, |node, now| {
-        node.assign("c", "10.7.0.77".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("c", "10.7.0.77".parse().unwrap(), now)
     });
     assert!(matches!(
         assigned,
@@ -322,7 +323,8 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
         assert_eq!(lab.guest(at, "phone"), before, "at {at}");
     }
     assert_eq!(lab.machines[1].node.naming().hosted_guests().len(), 1);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(2 * SECOND);
     assert!(lab.guest(0, "phone").is_none() && lab.guest(2, "phone").is_none());
     assert!(
@@ -337,13 +339,15 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     assert!([0, 2].iter().all(|at| {
         lab.machines[*at]
             .node
+            .components()
             .directory
             .registry()
             .get(&record)
             .is_none()
     }));
     let free = lab.command(0, |node, now| {
-        node.assign("c", before.unwrap().addresses()[0], now)
+        node.membership_mut()
+            .assign("c", before.unwrap().addresses()[0], now)
     });
     assert!(free.is_ok(), "the host's block must be free again");
 }

@@ -1,10 +1,10 @@
 //! Commands for the guests of any host: an admin removes them, and their host renames them.
 
-use crate::commands::naming::guest_removal::GuestRevocation;
-use crate::tests::guest::request;
-use crate::tests::lab::{Lab, packet};
-use crate::tests::service::name;
+use crate::guest::request;
+use crate::lab::{Lab, packet};
+use crate::service::name;
 use component::CommandError;
+use node::GuestRevocation;
 use std::net::IpAddr;
 use std::time::Duration;
 use wire::Kind;
@@ -37,7 +37,7 @@ fn remove(lab: &mut Lab, at: usize, guest: &str) -> Result<GuestRevocation, Comm
 fn addresses(lab: &Lab, guest: &str) -> Vec<IpAddr> {
     lab.machines[HOST]
         .node
-        .naming()
+        .membership()
         .select_guest(guest)
         .unwrap()
         .addresses()
@@ -55,7 +55,7 @@ fn accepted(lab: &mut Lab, sources: &[IpAddr]) -> usize {
 
 fn knows_phone(lab: &Lab, at: usize) -> bool {
     let node = &lab.machines[at].node;
-    node.naming().is_guest("phone")
+    node.membership().is_guest("phone")
         || node
             .naming()
             .zone()
@@ -83,6 +83,7 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
     );
     let published = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .of_kind(Kind::Guest);
@@ -107,7 +108,8 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
 #[test]
 fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
     let mut lab = with_guests(Lab::with(&["b", "c"]));
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.run(5 * SECOND);
 
     let phone = addresses(&lab, "phone");
@@ -124,7 +126,8 @@ fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
     );
     assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
 
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(20 * SECOND);
     assert_eq!(
         (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
@@ -178,7 +181,7 @@ fn a_renamed_guest_keeps_its_addresses_and_loses_no_tags() {
     );
     lab.restart(HOST);
     lab.run(10 * SECOND);
-    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.naming().is_guest("mobile"));
+    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.membership().is_guest("mobile"));
     assert_eq!(
         (accepted(&mut lab, &before), addresses(&lab, "mobile")),
         (2, before)
@@ -197,13 +200,26 @@ fn commands_for_nodes_recognize_a_guest() {
             node.peering_mut().ping("phone.c", SECOND, now).unwrap_err(),
             is_guest
         );
-        assert_eq!(node.promote("phone", now).unwrap_err(), is_guest);
-        assert_eq!(node.delegate("phone", vec![], now).unwrap_err(), is_guest);
         assert_eq!(
-            node.approve_route("phone", subnet, now).unwrap_err(),
+            node.membership_mut().promote("phone", now).unwrap_err(),
             is_guest
         );
-        let refused = node.assign("phone", address, now).unwrap_err();
+        assert_eq!(
+            node.membership_mut()
+                .delegate("phone", vec![], now)
+                .unwrap_err(),
+            is_guest
+        );
+        assert_eq!(
+            node.naming_mut()
+                .approve_route("phone", subnet, now)
+                .unwrap_err(),
+            is_guest
+        );
+        let refused = node
+            .membership_mut()
+            .assign("phone", address, now)
+            .unwrap_err();
         assert_eq!(
             refused,
             CommandError::GuestAddress(name("phone"), name("c"), address)

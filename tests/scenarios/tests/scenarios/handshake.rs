@@ -1,10 +1,10 @@
 //! Session handshakes: messages that establish a session, and messages that get no answer.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab};
+use crate::lab::{Flight, Lab};
 use component::Event;
 use fastpath::limits::INITIATIONS_WITHOUT_COOKIE;
 use fastpath::session::Role;
+use node::DropReason;
 use overlay::limits::RESPONSE_PATHS_MAX;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -45,9 +45,10 @@ fn restarted_b() -> Lab {
 fn keep_busy(lab: &mut Lab, at: usize) {
     let secret = lab.machines[at]
         .node
+        .components()
         .membership
         .members()
-        .network
+        .network()
         .secrets
         .current()
         .clone();
@@ -417,7 +418,8 @@ fn negotiates_a_cipher_that_is_fast_on_both_sides() {
 fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[1].is_up = false;
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     lab.restart(1);
     lab.run(SECOND);

@@ -1,6 +1,6 @@
 //! An idle node rarely wakes and rarely sends.
 
-use crate::tests::lab::{GROUP, Lab};
+use crate::lab::{GROUP, Lab};
 use nat::{Remote, stun};
 use overlay::{Carriers, DialStreams};
 use std::time::Duration;

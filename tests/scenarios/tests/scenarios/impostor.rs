@@ -1,8 +1,8 @@
 //! Members and joiners that impersonate other nodes.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, any_member};
+use crate::lab::{Flight, Lab, any_member};
 use keys::{Handshake, Identity, Noise, Random};
+use node::DropReason;
 use overlay::limits::REJECT_AFTER;
 use std::cell::RefCell;
 use std::rc::Rc;

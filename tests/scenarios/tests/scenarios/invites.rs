@@ -5,9 +5,9 @@ mod hostile;
 mod log;
 mod provisional;
 
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::log::{assert_has, log};
-use crate::tests::rotation::replacing;
+use crate::lab::{Lab, any_member};
+use crate::log::{assert_has, log};
+use crate::rotation::replacing;
 use component::CommandError;
 use membership::limits::INVITE_MEMORY_S;
 use membership::{InviteRequest, InviteState, JoinError};
@@ -117,6 +117,7 @@ fn heal(lab: &mut Lab) {
 fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
     lab.machines[at]
         .node
+        .membership()
         .members()
         .credentials(&lab.id(other))
         .is_some()
@@ -124,7 +125,7 @@ fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
 
 /// The number of records about invites that a machine holds.
 fn held(lab: &Lab, at: usize) -> usize {
-    let registry = lab.machines[at].node.directory.registry();
+    let registry = lab.machines[at].node.components().directory.registry();
     registry.of_kind(Kind::InviteNote).count()
 }
 
@@ -137,7 +138,7 @@ fn waits(lab: &Lab, name: &str, because: VoidCause) -> bool {
 }
 
 fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
-    let views = lab.machines[at].node.invites(lab.now);
+    let views = lab.machines[at].node.membership().invites(lab.now);
     let view = views
         .iter()
         .find(|view| view.terms.id == invite.id)
@@ -147,7 +148,8 @@ fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
 
 fn cancel(lab: &mut Lab, at: usize, invite: &Invite) {
     lab.command(at, |node, now| {
-        node.cancel_invite(&invite.id.to_string()[..8], now)
+        node.membership_mut()
+            .cancel_invite(&invite.id.to_string()[..8], now)
     })
     .unwrap();
     lab.run(SECOND);
@@ -164,7 +166,7 @@ fn another_admin_redeems_an_invite_with_its_terms() {
         ..any_member()
     };
     let invite = invite_and_sleep(&mut lab, &request);
-    let taken = lab.command(1, |node, now| node.invite(&request, now));
+    let taken = lab.command(1, |node, now| node.membership_mut().invite(&request, now));
     assert_eq!(
         taken,
         Err(CommandError::NameTaken(name("nas"))),
@@ -204,11 +206,12 @@ fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
     let mut lab = Lab::with_two_admins();
     let invite = lab.invite(0, &with_uses(Some(2)));
     let first = join(&mut lab, &invite, "web");
-    lab.command(first, |node, now| node.leave(false, now))
+    lab.command(first, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
     lab.machines[0].is_up = false;
     join(&mut lab, &invite, "db");
-    lab.command(1, |node, now| node.revoke("db", now)).unwrap();
+    lab.command(1, |node, now| node.membership_mut().revoke("db", now))
+        .unwrap();
     (0..3).for_each(|at| lab.restart(at));
     lab.run(5 * SECOND);
     (0..3).for_each(|at| assert_eq!(state(&lab, at, &invite), (InviteState::UsedUp, 2)));
@@ -285,7 +288,7 @@ fn the_later_of_two_machines_that_admins_admit_in_a_partition_waits_for_an_appro
     }
     assert!(waits(&lab, "late", VoidCause::InviteUsedUp));
 
-    lab.command(1, |node, now| node.approve("late", now))
+    lab.command(1, |node, now| node.membership_mut().approve("late", now))
         .unwrap();
     lab.run(60 * SECOND);
     assert!((0..3).all(|at| is_member(&lab, at, early) && lab.connected(at, late)));
@@ -312,11 +315,13 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
     let invite = lab.invite(0, &with_uses(None));
     let member = join(&mut lab, &invite, "web");
     let refused = lab.command(2, |node, now| {
-        node.cancel_invite(&invite.id.to_string(), now)
+        node.membership_mut()
+            .cancel_invite(&invite.id.to_string(), now)
     });
     assert_eq!(refused, Err(CommandError::NotAdmin));
     cancel(&mut lab, 1, &invite);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(30 * SECOND);
     assert_eq!(state(&lab, 2, &invite), (InviteState::Cancelled, 1));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
@@ -354,10 +359,12 @@ fn the_invites_of_a_revoked_or_demoted_admin_end() {
         let invite = lab.invite(1, &with_uses(None));
         lab.run(SECOND);
         if is_demoted {
-            lab.command(0, |node, now| node.demote("b", now)).unwrap();
+            lab.command(0, |node, now| node.membership_mut().demote("b", now))
+                .unwrap();
             lab.run(3 * SECOND);
         } else {
-            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+            lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+                .unwrap();
             lab.machines[1].is_up = false;
         }
         let applicant = lab.apply(&invite, "d");
@@ -386,7 +393,7 @@ fn an_idle_node_reads_the_notes_only_when_one_has_become_obsolete() {
     let mut lab = Lab::with(&["b"]);
     lab.run(Duration::from_secs(60));
 
-    let membership = &lab.machines[1].node.membership;
+    let membership = lab.machines[1].node.components().membership;
     let later_s = lab.unix_s() + wire::invite::MEMORY_S;
     assert!(!membership.may_have_obsolete_notes(later_s - 3600));
     assert!(membership.may_have_obsolete_notes(later_s + any_member().life.as_secs()));
@@ -411,24 +418,25 @@ fn another_admin_neither_replaces_a_machine_nor_makes_an_admin() {
 
 #[test]
 fn public_members_receive_no_mac_keys() {
-    let (mut lab, _) = crate::tests::open::garden();
+    let (mut lab, _) = crate::open::garden();
     let invite = lab.invite(0, &any_member());
     lab.run(60 * SECOND);
     let public = &lab.machines[1].node;
     assert!(
         public
+            .components()
             .membership
             .invite_keys()
             .all(|(id, _)| id != invite.id)
     );
-    assert!(held(&lab, 1) == 0 && public.directory.has_agreement());
+    assert!(held(&lab, 1) == 0 && public.components().directory.has_agreement());
 }
 
 #[test]
 fn terms_for_one_machine_exclude_more_uses() {
     let mut lab = Lab::with(&["b"]);
     let mut error = |request: InviteRequest| {
-        lab.command(0, |node, now| node.invite(&request, now))
+        lab.command(0, |node, now| node.membership_mut().invite(&request, now))
             .unwrap_err()
     };
     assert_eq!(
@@ -494,21 +502,27 @@ fn a_machine_could_return_with_its_own_open_invite_or_with_one_that_replaces_it(
     let replacement = lab.invite(0, &replacing("web"));
     lab.invite(0, &any_member());
     let ids = |lab: &Lab, at| -> BTreeSet<_> {
-        let views = lab.machines[0].node.invites_of(&lab.id(at), lab.now);
+        let views = lab.machines[0]
+            .node
+            .membership()
+            .invites_of(&lab.id(at), lab.now);
         views.iter().map(|view| view.terms.id).collect()
     };
     assert_eq!(ids(&lab, 1), [].into());
 
-    lab.command(0, |node, now| node.revoke_keeping_invites("web", now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().revoke_keeping_invites("web", now)
+    })
+    .unwrap();
     assert_eq!(ids(&lab, web), [reusable.id, replacement.id].into());
     cancel(&mut lab, 0, &reusable);
     assert_eq!(ids(&lab, web), [replacement.id].into());
 
     // A former machine can be revoked again for as long as it has a way back.
-    lab.command(0, |node, now| node.revoke("web", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("web", now))
+        .unwrap();
     assert_eq!(ids(&lab, web), [].into());
-    lab.command(0, |node, now| node.revoke("web", now))
+    lab.command(0, |node, now| node.membership_mut().revoke("web", now))
         .unwrap_err();
 }
 

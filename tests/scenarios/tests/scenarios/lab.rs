@@ -11,11 +11,10 @@ mod legacy;
 mod machine;
 
 pub(crate) use dht::{Store, enter_dht, entered, tell};
-pub(crate) use entries::{admission, ledger_of};
+pub(crate) use entries::admission;
 pub(crate) use flight::GROUP;
 pub(crate) use machine::{Applicant, Flight, Machine, params_of};
 
-use crate::{DropReason, Node, Params, PeerView, View};
 use component::PeerState;
 use component::state::StateFile;
 use fastpath::{Outbound, SegmentBatches};
@@ -23,6 +22,8 @@ use keys::Identity;
 use membership::state::Network;
 use membership::{InviteRequest, JoinError, Joiner};
 use nat::{Remote, Source};
+use node::{DropReason, Node, Params, PeerView, View};
+use overlay::fixture;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -225,9 +226,7 @@ impl Lab {
         self.machines[at].clock_ahead_s = ahead_s;
         let unix_s = self.unix_s().saturating_add_signed(ahead_s);
         if self.machines[at].is_up {
-            self.command(at, |node, now| {
-                node.clock_mut().handle_wall_clock(unix_s, now)
-            });
+            self.command(at, |node, now| node.handle_wall_clock(unix_s, now));
         }
     }
 
@@ -272,7 +271,7 @@ impl Lab {
         self.machines[at].is_up = true;
         self.poll(at);
         self.command(at, |own, now| {
-            own.transport.peers.get_mut(&node).unwrap().retry_now(now);
+            fixture::peer(own.components_mut().peering, &node).retry_now(now);
         });
         self.run(Duration::from_millis(250));
     }
@@ -366,7 +365,7 @@ impl Lab {
     }
 
     pub(crate) fn invite(&mut self, at: usize, request: &InviteRequest) -> Invite {
-        self.command(at, |node, now| node.invite(request, now))
+        self.command(at, |node, now| node.membership_mut().invite(request, now))
             .unwrap()
     }
 
@@ -465,7 +464,7 @@ impl Lab {
     }
 
     pub(crate) fn view(&self, at: usize) -> View {
-        self.machines[at].node.status().view(self.now)
+        self.machines[at].node.status(self.now)
     }
 
     /// The problems of a machine, in words.
@@ -519,8 +518,13 @@ impl Lab {
         at: usize,
         other: usize,
     ) -> Arc<fastpath::session::Session> {
-        let peer = self.machines[at].node.transport.peers.get(&self.id(other));
-        peer.unwrap().sessions.current().unwrap().session.clone()
+        let peer = self.machines[at]
+            .node
+            .components()
+            .peering
+            .peers()
+            .get(&self.id(other));
+        fixture::session(peer.unwrap()).unwrap()
     }
 
     /// Sends an IPv4 packet from a local program of one machine to another machine.

@@ -1,7 +1,7 @@
 //! Machines that were converted from version 0.2, each with its own facts.
 
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::reaches;
+use crate::lab::{Lab, any_member};
+use crate::policy::reaches;
 use component::state::{self, StateFile};
 use ledger::{Inherited, LegacyInvite};
 use membership::InviteState;
@@ -40,7 +40,15 @@ fn machines_find_each_other_in_any_order_and_the_last_one_completes_the_upgrade(
             assert!(reaches(&mut lab, at, (at + 1) % 3), "{order:?}");
             assert_eq!(lab.view(at).own.name.as_str(), name);
             assert!(lab.ledger(at).verdict().is_upgraded, "{order:?}");
-            assert!(lab.machines[at].node.members().legacy().proofs.is_empty());
+            assert!(
+                lab.machines[at]
+                    .node
+                    .membership()
+                    .members()
+                    .legacy()
+                    .proofs
+                    .is_empty()
+            );
             assert_eq!(lab.problems(at), [""; 0]);
         }
     }
@@ -114,7 +122,8 @@ fn a_founder_that_has_lost_its_records_waits_for_those_of_its_peers() {
 fn after_the_upgrade_no_proof_counts_but_an_admin_signs_the_revocations_of_its_own_state() {
     let mut lab = Lab::converted(&["b", "c", "d"]);
     lab.start_all(&[0, 1, 2, 3]);
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.run(20 * SECOND);
     assert!(lab.ledger(2).verdict().is_upgraded);
 
@@ -146,7 +155,10 @@ fn a_machine_adopts_the_credential_that_was_signed_while_it_was_off() {
     member.edit_legacy(|legacy| legacy.credential = Some(promoted.encode().into()));
 
     lab.start_all(&[1]);
-    assert_eq!(*lab.machines[1].node.members().credential(), promoted);
+    assert_eq!(
+        *lab.machines[1].node.membership().members().credential(),
+        promoted
+    );
 }
 
 /// A network whose founder has made an invite before the ledger, and so has stored only its secret
@@ -194,10 +206,11 @@ fn an_admin_cancels_again_an_invite_whose_maker_has_missed_that() {
     };
     lab.machines[1].edit_legacy(|legacy| drop(legacy.invites.insert(invite.id, closed)));
     lab.start_all(&[0, 1]);
-    let state = |lab: &Lab| lab.machines[0].node.invites(lab.now)[0].state;
+    let state = |lab: &Lab| lab.machines[0].node.membership().invites(lab.now)[0].state;
     assert_eq!(state(&lab), InviteState::Open);
 
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.run(20 * SECOND);
     assert_eq!(state(&lab), InviteState::Cancelled);
 }

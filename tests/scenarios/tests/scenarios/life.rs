@@ -1,9 +1,11 @@
 //! Machines that are restored from a backup, cloned, or renamed.
 
-use crate::tests::lab::Lab;
-use crate::tests::service::{publish, web};
+use crate::lab::Lab;
+use crate::service::{publish, web};
 use component::{CommandError, PeerState};
 use nat::{Remote, SocketId};
+use node::fixture::Internals;
+use overlay::fixture;
 use std::time::Duration;
 use wire::record::key_of_service;
 use wire::{Dependence, NodeId};
@@ -38,13 +40,21 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
     lab.restart_as_start(1, counted);
     lab.run(30 * SECOND);
     let files = lab.machines[1].files.clone();
-    let mut highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+    let mut highest = lab.machines[1]
+        .node
+        .components()
+        .directory
+        .next_sequence(&key, lab.now);
     for port in 81..84 {
         lab.machines[1].files.clone_from(&files);
         let unix_s = lab.unix_s();
         lab.machines[1].identity.start_uncounted(unix_s);
         lab.restart_as_start(1, counted);
-        let sequence = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+        let sequence = lab.machines[1]
+            .node
+            .components()
+            .directory
+            .next_sequence(&key, lab.now);
         assert!(
             highest < sequence && sequence < (counted + 1) << 32,
             "{highest} {sequence}"
@@ -55,7 +65,11 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
             lab.machines[0].node.naming().zone().services[&web().name].instances[0].port,
             port
         );
-        highest = lab.machines[1].node.directory.next_sequence(&key, lab.now);
+        highest = lab.machines[1]
+            .node
+            .components()
+            .directory
+            .next_sequence(&key, lab.now);
     }
 }
 
@@ -122,30 +136,38 @@ fn a_restart_is_not_mistaken_for_a_clone() {
 fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     let mut lab = Lab::with(&["b", "c"]);
     let taken = lab
-        .command(1, |node, now| node.rename(None, "c".parse().unwrap(), now))
+        .command(1, |node, now| {
+            node.membership_mut()
+                .rename(None, "c".parse().unwrap(), now)
+        })
         .unwrap_err();
     assert!(matches!(taken, CommandError::NameTaken(_)));
     lab.command(1, |node, now| {
-        node.rename(None, "desk".parse().unwrap(), now)
+        node.membership_mut()
+            .rename(None, "desk".parse().unwrap(), now)
     })
     .unwrap();
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.name().as_str(), "desk");
-    assert!(!lab.machines[1].node.wants_name());
+    assert_eq!(lab.machines[1].node.membership().name().as_str(), "desk");
+    assert!(!lab.machines[1].node.membership().wants_name());
     let too_soon = lab.command(1, |node, now| {
-        node.rename(None, "table".parse().unwrap(), now)
+        node.membership_mut()
+            .rename(None, "table".parse().unwrap(), now)
     });
     assert!(
         matches!(too_soon, Err(CommandError::RenamedRecently(_))),
         "{too_soon:?}"
     );
     for selector in ["desk", "b", "desk.home.internal", "B.home"] {
-        let selected = lab.command(2, |node, _| node.select(selector)).unwrap();
+        let selected = lab
+            .command(2, |node, _| node.membership().select(selector))
+            .unwrap();
         assert_eq!(selected.node, lab.id(1), "{selector}");
     }
     let refused = lab
         .command(0, |node, now| {
-            node.rename(Some("c"), "b".parse().unwrap(), now)
+            node.membership_mut()
+                .rename(Some("c"), "b".parse().unwrap(), now)
         })
         .unwrap_err();
     assert!(
@@ -153,17 +175,20 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
         "a former name must not go to another node"
     );
     lab.run(100 * SECOND);
-    lab.command(1, |node, now| node.rename(None, "b".parse().unwrap(), now))
-        .unwrap();
+    lab.command(1, |node, now| {
+        node.membership_mut()
+            .rename(None, "b".parse().unwrap(), now)
+    })
+    .unwrap();
     lab.run(2 * SECOND);
     assert_eq!(
-        lab.machines[1].node.name().as_str(),
+        lab.machines[1].node.membership().name().as_str(),
         "b",
         "a node must be able to take its former name back"
     );
     lab.restart(1);
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.name().as_str(), "b");
+    assert_eq!(lab.machines[1].node.membership().name().as_str(), "b");
 }
 
 #[test]
@@ -171,13 +196,14 @@ fn without_an_admin_a_member_keeps_its_name() {
     let mut lab = Lab::with(&["b"]);
     lab.machines[0].is_up = false;
     lab.command(1, |node, now| {
-        node.rename(None, "desk".parse().unwrap(), now)
+        node.membership_mut()
+            .rename(None, "desk".parse().unwrap(), now)
     })
     .unwrap();
-    assert!(lab.machines[1].node.wants_name());
+    assert!(lab.machines[1].node.membership().wants_name());
     lab.run(30 * SECOND);
-    assert!(!lab.machines[1].node.wants_name());
-    assert_eq!(lab.machines[1].node.name().as_str(), "b");
+    assert!(!lab.machines[1].node.membership().wants_name());
+    assert_eq!(lab.machines[1].node.membership().name().as_str(), "b");
 }
 
 /// Runs in small steps until a condition holds.
@@ -206,7 +232,8 @@ fn a_revocation_received_just_before_a_crash_survives_it() {
     lab.machines[2]
         .files
         .remove(&component::state::StateFile::Records);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     lab.restart(2);
     let sees_it = |lab: &Lab| {
@@ -252,15 +279,15 @@ fn an_untranslated_address_means_no_nat_on_any_socket() {
         address: "198.51.100.7:7000".parse().unwrap(),
     };
     lab.command(0, |node, now| {
-        node.with_prober(
-            |prober, context| {
-                prober.handle_member_report(NodeId([7; 32]), remote, own, context, now)
-            },
-            now,
-        )
+        fixture::observe(&mut node.peering_mut(), NodeId([7; 32]), remote, own, now)
     });
     assert_eq!(
-        lab.machines[0].node.peering.reachability().profile.mapping,
+        lab.machines[0]
+            .node
+            .peering()
+            .netcheck(lab.now)
+            .profile
+            .mapping,
         Dependence::EndpointIndependent
     );
 }
@@ -274,6 +301,7 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
     let sequence = |lab: &Lab| {
         lab.machines[1]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)
@@ -282,7 +310,7 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
             .sequence
     };
     let before = (lab.session(0, 1).unwrap().local_index, sequence(&lab));
-    lab.command(0, |node, now| node.peering_mut().handle_resume(now));
+    lab.command(0, |node, now| node.handle_resume(now));
     assert!(
         lab.session(0, 1).is_none(),
         "the old keys must be discarded"

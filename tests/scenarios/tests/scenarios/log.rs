@@ -1,17 +1,17 @@
 //! The ledger as a log.
 
-use crate::Node;
-use crate::tests::authority::revocation;
-use crate::tests::lab::{Lab, admission};
-use crate::tests::open::garden;
-use crate::tests::policy::{heal, isolate, only, publish};
-use crate::tests::rotation::{replacing, rotate};
+use crate::authority::revocation;
+use crate::lab::{Lab, admission};
+use crate::open::garden;
+use crate::policy::{heal, isolate, only, publish};
+use crate::rotation::{replacing, rotate};
 use component::CommandError;
 use ledger::{Decision, Entry, Inherited, Item, Ledger, Note};
 use membership::Members;
 use membership::limits::{RENAME_PAUSE_S, REQUESTED_ENTRIES_MAX};
 use membership::log::{Asker, Log};
 use naming::GuestRequest;
+use node::Node;
 use policy::limits::VOID_BYTES_READ_MAX;
 use std::time::{Duration, Instant};
 use wire::policy::CompressedFiles;
@@ -24,7 +24,7 @@ fn name(text: &str) -> Name {
 }
 
 pub(super) fn log(lab: &Lab, at: usize) -> Log {
-    lab.machines[at].node.log().unwrap()
+    lab.machines[at].node.membership().log().unwrap()
 }
 
 /// Like [`sentences`], without the invites of admissions. `invites/log.rs` tests those.
@@ -92,25 +92,31 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
     let subnet = "192.168.5.0/24".parse().unwrap();
     tag(&mut lab, 1, "c", "prod");
     act(&mut lab, 0, |node, now| {
-        node.rename(Some("c"), name("web"), now)
+        node.membership_mut().rename(Some("c"), name("web"), now)
     });
     act(&mut lab, 0, |node, now| {
-        node.assign("web", [10, 7, 0, 99].into(), now)
+        node.membership_mut()
+            .assign("web", [10, 7, 0, 99].into(), now)
     });
     act(&mut lab, 1, |node, now| {
-        node.delegate("web", vec![name("git"), name("wiki")], now)
+        node.membership_mut()
+            .delegate("web", vec![name("git"), name("wiki")], now)
     });
     act(&mut lab, 1, |node, now| {
-        node.approve_route("web", subnet, now)
+        node.naming_mut().approve_route("web", subnet, now)
     });
     act(&mut lab, 0, |node, now| {
-        node.reject_route("web", subnet, now)
+        node.naming_mut().reject_route("web", subnet, now)
     });
     act(&mut lab, 0, |node, now| {
         node.access_mut().tag("web", vec![], now)
     });
-    act(&mut lab, 0, |node, now| node.recovery_keys(None, now));
-    act(&mut lab, 1, |node, now| node.revoke("web", now));
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().recovery_keys(None, now)
+    });
+    act(&mut lab, 1, |node, now| {
+        node.membership_mut().revoke("web", now)
+    });
     let history = agreed(&lab, &[0, 1]);
     let expected = [
         "a created the network",
@@ -144,9 +150,11 @@ fn all_nodes_show_the_same_history_also_after_a_restart() {
 fn a_machine_is_found_under_a_former_name_after_it_has_left() {
     let mut lab = Lab::with(&["b", "c"]);
     act(&mut lab, 0, |node, now| {
-        node.rename(Some("b"), name("web"), now)
+        node.membership_mut().rename(Some("b"), name("web"), now)
     });
-    act(&mut lab, 1, |node, now| node.leave(false, now));
+    act(&mut lab, 1, |node, now| {
+        node.membership_mut().leave(false, now)
+    });
     for selector in ["b", "web", &lab.id(1).short()] {
         let mut log = agreed(&lab, &[0, 2]);
         log.retain_machine(selector, None);
@@ -167,7 +175,8 @@ fn changes_in_a_partition_are_merged() {
     isolate(&mut lab, 1);
     tag(&mut lab, 1, "c", "prod");
     act(&mut lab, 0, |node, now| {
-        node.assign("c", [10, 7, 0, 99].into(), now)
+        node.membership_mut()
+            .assign("c", [10, 7, 0, 99].into(), now)
     });
     publish(&mut lab, 1, &only(&["everyone"])).unwrap();
     heal(&mut lab);
@@ -192,7 +201,9 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     tag(&mut lab, 1, "d", "third");
     heal(&mut lab);
     // The cut must cover both branches.
-    act(&mut lab, 0, |node, now| node.revoke("b", now));
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().revoke("b", now)
+    });
     let log = agreed(&lab, &[0, 2]);
     for line in [
         "b tagged c with first",
@@ -212,7 +223,7 @@ fn new_keys_keep_the_history() {
     rotate(&mut lab, 1, &invite);
     let next = keys::Identity::generate([98; 32]);
     let network = lab
-        .command(0, |node, now| node.successor(&next, now))
+        .command(0, |node, now| node.membership_mut().successor(&next, now))
         .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(30 * SECOND);
@@ -230,9 +241,11 @@ fn a_revocation_abandons_addresses_but_new_keys_do_not() {
     let [old_keys, revoked] = [1, 2].map(|at| lab.id(at));
     let invite = lab.invite(0, &replacing("b"));
     rotate(&mut lab, 1, &invite);
-    act(&mut lab, 0, |node, now| node.revoke("c", now));
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().revoke("c", now)
+    });
 
-    let abandoned = |node| lab.machines[0].node.abandoned_prefixes(node);
+    let abandoned = |node| lab.machines[0].node.membership().abandoned_prefixes(node);
     assert_eq!(abandoned(&old_keys), []);
     assert!(abandoned(&revoked).contains(&"10.7.0.3/32".parse().unwrap()));
 }
@@ -243,7 +256,7 @@ fn public_members_neither_fill_nor_read_the_log() {
     let invited = lab.enrol("c");
     lab.run(5 * SECOND);
     act(&mut lab, 0, |node, now| {
-        node.set_admission(Some(false), Some(7), now)
+        node.access_mut().set_admission(Some(false), Some(7), now)
     });
     lab.run(60 * SECOND);
     let log = agreed(&lab, &[0, invited]);
@@ -257,7 +270,10 @@ fn public_members_neither_fill_nor_read_the_log() {
         1
     );
     let public = &lab.machines[1].node;
-    assert!(matches!(public.log(), Err(CommandError::Public(_))));
+    assert!(matches!(
+        public.membership().log(),
+        Err(CommandError::Public(_))
+    ));
 }
 
 #[test]
@@ -283,9 +299,17 @@ fn addresses_for_guests_and_their_tags_are_events() {
 #[test]
 fn each_event_names_the_account_or_the_machine_that_has_asked() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, _| node.set_caller(Some("anna".to_owned())));
-    act(&mut lab, 1, |node, now| node.rename(None, name("web"), now));
-    act(&mut lab, 0, |node, now| node.revoke("c", now));
+    let anna = node::Caller {
+        account: Some("anna".to_owned()),
+        ..Default::default()
+    };
+    lab.command(0, |node, _| node.begin_call(&anna)).unwrap();
+    act(&mut lab, 1, |node, now| {
+        node.membership_mut().rename(None, name("web"), now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().revoke("c", now)
+    });
 
     let log = agreed(&lab, &[0, 1]);
     let asker = |action: &str| {
@@ -303,11 +327,16 @@ fn each_event_names_the_account_or_the_machine_that_has_asked() {
 
 #[test]
 fn a_former_admin_keeps_its_history_and_its_later_entries_are_void() {
-    for end in [Node::revoke, Node::demote] {
+    type End = fn(&mut Node, Instant) -> Result<node::RoleChange, CommandError>;
+    let ends: [End; 2] = [
+        |node, now| node.membership_mut().revoke("b", now),
+        |node, now| node.membership_mut().demote("b", now),
+    ];
+    for end in ends {
         let mut lab = Lab::with_two_admins();
         tag(&mut lab, 1, "c", "prod");
         let mut backup = lab.ledger(1);
-        act(&mut lab, 0, |node, now| end(node, "b", now));
+        act(&mut lab, 0, end);
 
         let machine = lab.id(2);
         let items = vec![Item::Tag(name("secret"))];
@@ -327,9 +356,15 @@ fn with_compound_events() -> Lab {
     lab.run(2 * SECOND);
     let invite = lab.invite(0, &replacing("c"));
     rotate(&mut lab, 2, &invite);
-    act(&mut lab, 0, |node, now| node.promote("d", now));
-    act(&mut lab, 0, |node, now| node.revoke("d", now));
-    act(&mut lab, 0, |node, now| node.demote("b", now));
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().promote("d", now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().revoke("d", now)
+    });
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().demote("b", now)
+    });
     lab
 }
 
@@ -416,7 +451,9 @@ fn the_log_reads_void_policies_only_within_a_budget() {
     const LENGTH: usize = 128 << 10;
     let mut lab = Lab::with_two_admins();
     let mut backup = lab.ledger(1);
-    act(&mut lab, 0, |node, now| node.demote("b", now));
+    act(&mut lab, 0, |node, now| {
+        node.membership_mut().demote("b", now)
+    });
     let files = [("large".to_owned(), "x".repeat(LENGTH))].into();
     let files = CompressedFiles::new(&files).unwrap();
     let affordable = VOID_BYTES_READ_MAX / files.cost();
@@ -455,7 +492,8 @@ fn a_member_cannot_fill_the_ledger_by_renaming_itself() {
     for round in 1..REQUESTED_ENTRIES_MAX + 5 {
         (0..2).for_each(|at| lab.set_clock(at, round as i64 * RENAME_PAUSE_S as i64));
         act(&mut lab, 1, |node, now| {
-            node.rename(None, name(&format!("b{round}")), now)
+            node.membership_mut()
+                .rename(None, name(&format!("b{round}")), now)
         });
     }
 

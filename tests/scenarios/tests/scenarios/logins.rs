@@ -14,14 +14,14 @@ use wire::user::{Confirmation, UserRefusal, UserRequest};
 use wire::{Candidate, Invite};
 
 use self::provider::IdentityProvider;
-use crate::LoginWork;
-use crate::limits::{CODE_LOGINS_MAX, LOGIN_IDLE};
-use crate::tests::lab::Lab;
-use crate::tests::service::name;
+use crate::lab::Lab;
+use crate::service::name;
 use component::CommandError;
 use component::state::{self, StateFile};
 use membership::limits::LOGIN_ADMIN_PATIENCE;
 use membership::{JoinError, LoginMethod, LoginPrompt, Renewal};
+use node::LoginWork;
+use users::limits::{CODE_LOGINS_MAX, LOGIN_IDLE};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The interval of the checks.
@@ -69,12 +69,13 @@ impl Company {
         let mut lab = Lab::with_two_admins();
         lab.allow_everything();
         for admin in [A, B] {
-            lab.command(admin, |node, _| node.logins_mut().handle_support());
+            lab.command(admin, |node, _| node.users_mut().handle_login_support());
         }
         let link = lab.command(A, |node, now| {
-            let mut logins = node.logins_mut();
-            logins.set_provider(Some(&settings()), now).unwrap();
-            logins.link(now).unwrap()
+            node.access_mut()
+                .set_provider(Some(&settings()), now)
+                .unwrap();
+            node.users_mut().login_link(now).unwrap()
         });
 
         let mut provider = IdentityProvider::default();
@@ -95,13 +96,13 @@ impl Company {
         for _ in 0..duration.as_secs() {
             self.lab.run(SECOND);
             for admin in [A, B] {
-                while let Some(task) = self.lab.machines[admin].node.logins_mut().poll_task() {
+                while let Some(task) = self.lab.machines[admin].node.users_mut().poll_task() {
                     if matches!(task.work, LoginWork::Code(_)) {
                         self.codes.push((admin, task.ticket));
                     }
                     let outcome = self.provider.carry_out(task.work);
                     self.lab.command(admin, |node, now| {
-                        node.logins_mut().handle_outcome(task.ticket, outcome, now)
+                        node.handle_login_outcome(task.ticket, outcome, now)
                     });
                 }
             }
@@ -124,8 +125,8 @@ impl Company {
         let file = self.lab.machines[admin].files.get(&StateFile::Logins);
         let sessions = file.map_or(vec![], |bytes| state::decode(bytes).unwrap());
         self.lab.command(admin, |node, now| {
-            node.logins_mut().handle_support();
-            node.logins_mut().restore(sessions, now);
+            node.users_mut().handle_login_support();
+            node.users_mut().restore_logins(sessions, now);
         });
     }
 
@@ -179,7 +180,7 @@ impl Company {
         let (admin, ticket) = self.codes.pop().unwrap();
         let tokens = self.provider.tokens(subject);
         self.lab.command(admin, |node, now| {
-            node.logins_mut().handle_outcome(ticket, tokens, now)
+            node.handle_login_outcome(ticket, tokens, now)
         });
     }
 
@@ -220,10 +221,10 @@ impl Company {
 
     /// A person logs in with the browser of a member.
     fn renew(&mut self, at: usize, subject: &str) -> Result<(), JoinError> {
-        let state = |lab: &Lab| lab.machines[at].node.logins().renewal().cloned().unwrap();
+        let state = |lab: &Lab| lab.machines[at].node.users().renewal().cloned().unwrap();
         self.lab
             .command(at, |node, now| {
-                node.logins_mut().renew(LoginMethod::Browser, now)
+                node.users_mut().renew_login(LoginMethod::Browser, now)
             })
             .unwrap();
         self.run_until(|lab| state(lab) != Renewal::Running(None));
@@ -231,7 +232,7 @@ impl Company {
         if let Renewal::Running(Some(request)) = state(&self.lab) {
             let code = self.provider.authorize(subject, request);
             self.lab
-                .command(at, |node, now| node.logins_mut().handle_grant(code, now));
+                .command(at, |node, now| node.users_mut().handle_grant(code, now));
         }
         self.run_until(|lab| !matches!(state(lab), Renewal::Running(_)));
         if let Renewal::Failed(error) = state(&self.lab) {
@@ -245,6 +246,7 @@ impl Company {
     fn owner_of(&self, at: usize) -> Option<String> {
         let owner = self.lab.machines[C]
             .node
+            .membership()
             .members()
             .user_of(&self.lab.id(at))?;
         let names = [&owner.user].into_iter().chain(&owner.groups);
@@ -336,7 +338,7 @@ fn an_authorization_code_goes_to_no_second_admin() {
 
     let lab = &mut company.lab;
     let redeems = |lab: &mut Lab, admin: usize| {
-        let mut logins = lab.machines[admin].node.logins_mut();
+        let mut logins = lab.machines[admin].node.users_mut();
         let mut tasks = std::iter::from_fn(|| logins.poll_task());
         tasks.any(|task| matches!(task.work, LoginWork::Redeem { .. }))
     };
@@ -358,7 +360,7 @@ fn a_joiner_opens_no_other_page_than_that_of_its_link() {
     company
         .lab
         .command(A, |node, now| {
-            node.logins_mut().set_provider(Some(&hostile), now)
+            node.access_mut().set_provider(Some(&hostile), now)
         })
         .unwrap();
     company.run(3 * SECOND);
@@ -375,11 +377,11 @@ fn a_joiner_ignores_a_former_admin_that_its_link_names() {
     company.lab.machines[B].is_up = false;
     company
         .lab
-        .command(A, |node, now| node.demote("b", now))
+        .command(A, |node, now| node.membership_mut().demote("b", now))
         .unwrap();
     company.link = company
         .lab
-        .command(A, |node, now| node.logins_mut().link(now).unwrap());
+        .command(A, |node, now| node.users_mut().login_link(now).unwrap());
     for at in [A, C] {
         company.lab.machines[at].is_up = false;
     }
@@ -516,7 +518,7 @@ fn strangers_cannot_make_an_admin_wait_for_more_than_a_few_codes() {
     company.run(10 * SECOND);
     assert!(company.codes.len() > CODE_LOGINS_MAX);
 
-    let logins = company.lab.machines[A].node.logins();
+    let logins = company.lab.machines[A].node.users();
     let running = company
         .codes
         .iter()

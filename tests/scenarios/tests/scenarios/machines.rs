@@ -1,12 +1,13 @@
 //! The list of machines: systems, who is online, and when the others were last seen.
 
-use crate::presence::sightings::LastSeen;
-use crate::tests::guest::request;
-use crate::tests::lab::Lab;
-use crate::{MachineDetails, MachineView};
+use crate::guest::request;
+use crate::lab::Lab;
 use component::state::{self, StateFile};
 use component::{CommandError, PeerState};
 use membership::limits::FULL_MESH_MAX;
+use node::fixture::Internals;
+use node::{MachineDetails, MachineView};
+use presence::LastSeen;
 use std::time::Duration;
 use wire::record::{Content, MachineReport, Sighting};
 use wire::{Kind, Name};
@@ -73,9 +74,8 @@ pub(super) fn large() -> Lab {
 fn the_system_and_the_last_sighting_survive_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let report = MachineReport::new("Debian 12", "1.2.3");
-    lab.command(1, |node, now| {
-        node.presence_mut()
-            .handle_machine_report(report.clone(), now)
+    lab.command(1, |node, _| {
+        node.presence_mut().handle_machine_report(report.clone())
     });
     lab.run(10 * MINUTE);
     let gone_s = lab.unix_s();
@@ -129,7 +129,7 @@ fn nodes_without_a_session_know_whether_each_other_is_online() {
         assert_seen_about(&lab, at, "m1", gone_s);
     }
     // The reporters leave the network, and their records with them.
-    let registry = lab.machines[0].node.directory.registry();
+    let registry = lab.machines[0].node.components().directory.registry();
     let reporters: Vec<_> = registry
         .of_kind(Kind::Sightings)
         .map(|record| record.body().owner)
@@ -138,7 +138,9 @@ fn nodes_without_a_session_know_whether_each_other_is_online() {
         .filter(|at| !reporters.contains(&lab.id(*at)))
         .collect();
     for reporter in reporters {
-        let _is_founder = lab.command(0, |node, now| node.revoke(&reporter.to_string(), now));
+        let _is_founder = lab.command(0, |node, now| {
+            node.membership_mut().revoke(&reporter.to_string(), now)
+        });
     }
     lab.restart(2);
     lab.run(2 * MINUTE);
@@ -154,6 +156,7 @@ fn a_node_refutes_the_report_that_it_is_gone() {
     let node = lab.id(1);
     let link_state = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .of_owner(Kind::LinkState, node)
@@ -194,6 +197,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
     let reporter = lab.id(2);
     let link_state = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .of_owner(Kind::LinkState, node)
@@ -225,6 +229,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
     assert_eq!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .of_owner(Kind::Sightings, lab.id(0))
@@ -262,7 +267,8 @@ fn sightings_are_seldom_written_and_forget_former_members() {
     lab.machines[0].files.remove(&StateFile::LastSeen).unwrap();
     lab.run(30 * MINUTE);
     assert!(!lab.machines[0].files.contains_key(&StateFile::LastSeen));
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     stop(&mut lab, 0);
     let stored: Vec<LastSeen> =
         state::decode(&lab.machines[0].files[&StateFile::LastSeen]).unwrap();
@@ -279,8 +285,10 @@ fn any_admin_renames_a_member_that_is_off() {
     .unwrap();
     lab.run(SECOND);
     stop(&mut lab, 2);
-    lab.command(1, |node, now| node.rename(Some("c"), name("nas"), now))
-        .unwrap();
+    lab.command(1, |node, now| {
+        node.membership_mut().rename(Some("c"), name("nas"), now)
+    })
+    .unwrap();
     lab.run(MINUTE);
     assert_eq!(offline(&lab, 0), ["nas", "phone"]);
     let guest = lab.command(1, |node, now| {

@@ -1,4 +1,5 @@
-//! Tests of the Node through its public API, over an in-memory network.
+//! Tests of a few whole Nodes over an in-memory network. They are a crate of their own, so that
+//! they need not be optimised with the Node.
 
 mod app_records;
 mod attestation;
@@ -9,6 +10,7 @@ mod certificates;
 mod clock;
 mod command;
 mod damage;
+mod diagnosis;
 mod discovery;
 mod dns;
 mod endpoints;
@@ -18,7 +20,6 @@ mod ephemeral;
 mod epoch;
 mod exit;
 mod exit_share;
-mod fastpath;
 mod flood;
 mod guest;
 mod guest_removal;
@@ -32,8 +33,10 @@ mod life;
 mod log;
 mod logins;
 mod machines;
+mod mesh;
 mod names;
 mod open;
+mod packets;
 mod path_mtu;
 mod peering;
 mod policy;

@@ -1,11 +1,12 @@
 //! A name in use keeps its owner, whether it names a node, a guest or a service.
 
-use crate::tests::guest::request;
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::service::{name, publish, web};
+use crate::guest::request;
+use crate::lab::{Lab, any_member};
+use crate::service::{name, publish, web};
 use component::CommandError;
 use membership::{InviteRequest, JoinError};
 use naming::{PublishError, PublishedService};
+use node::fixture::Internals;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::enrolment::EnrolmentRefusal;
@@ -74,7 +75,10 @@ fn no_service_takes_the_name_of_a_guest() {
             "the guest must never lose its name"
         );
     }
-    let delegated = lab.command(0, |node, now| node.delegate("b", vec![phone.clone()], now));
+    let delegated = lab.command(0, |node, now| {
+        node.membership_mut()
+            .delegate("b", vec![phone.clone()], now)
+    });
     assert_eq!(delegated.unwrap_err(), CommandError::NameTaken(phone));
 }
 
@@ -115,7 +119,9 @@ fn nobody_joins_under_the_name_of_a_guest() {
         name: Some(phone.clone()),
         ..any_member()
     };
-    let refused = lab.command(0, |node, now| node.invite(&asked, now).map(drop));
+    let refused = lab.command(0, |node, now| {
+        node.membership_mut().invite(&asked, now).map(drop)
+    });
     assert_eq!(refused, Err(CommandError::NameTaken(phone.clone())));
     let invite = lab.invite(0, &any_member());
     let firm = lab.apply_as(keys::Identity::generate([70; 32]), &invite, "phone", true);

@@ -3,11 +3,12 @@
 mod availability;
 mod consent;
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, UNIX_S};
+use crate::lab::{Flight, Lab, UNIX_S};
 use component::state::StateFile;
 use keys::{Identity, Noise, Random};
 use naming::PublishedService;
+use node::DropReason;
+use node::fixture::Internals;
 use registry::limits::RESTRICTED_RECORDS_MAX;
 use std::time::Duration;
 use wire::control::Message;
@@ -32,7 +33,9 @@ pub(super) fn garden() -> (Lab, Invite) {
         membership::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
     lab.machines[0].files.clear();
     lab.restart_as(0, identity, &network);
-    let link = lab.command(0, |node, now| node.link(now)).unwrap();
+    let link = lab
+        .command(0, |node, now| node.membership_mut().link(now))
+        .unwrap();
     let applicant = lab.apply(&link, &"b".repeat(63));
     lab.run(SECOND);
     lab.move_in(applicant);
@@ -51,7 +54,7 @@ fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
         labels: [].into(),
     };
     let record = content
-        .sign_lease(lease, &lab.machines[1].node.identity.signing)
+        .sign_lease(lease, &lab.machines[1].node.components().identity.signing)
         .unwrap();
     record
         .content(&lab.view(0).own.network)
@@ -63,7 +66,13 @@ fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
     };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND / 50);
-    lab.machines[0].node.directory.registry().get(&record.key()) == Some(&record)
+    lab.machines[0]
+        .node
+        .components()
+        .directory
+        .registry()
+        .get(&record.key())
+        == Some(&record)
 }
 
 fn instance(lab: &Lab, service: &str) -> Content {
@@ -173,7 +182,14 @@ fn a_publisher_lists_a_new_instance_as_soon_as_it_signs_the_record() {
         .unwrap();
     }
     let node = &lab.machines[0].node;
-    assert_eq!(node.directory.registry().of_kind(Kind::Service).count(), 2);
+    assert_eq!(
+        node.components()
+            .directory
+            .registry()
+            .of_kind(Kind::Service)
+            .count(),
+        2
+    );
     assert_eq!(
         node.naming()
             .zone()
@@ -201,6 +217,7 @@ fn the_records_of_a_public_member_are_bounded_and_rate_limited() {
     assert!(accepted <= 16, "{accepted}");
     let held = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .of_owner(Kind::Service, lab.id(1))
@@ -218,7 +235,7 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
     };
     // The member answers first, with the admin's credential and then with its own.
     for shown in [0, 1] {
-        let secret = &lab.machines[1].node.identity.noise;
+        let secret = &lab.machines[1].node.components().identity.noise;
         let psk = &link.psk();
         let noise = Noise::enrolment(secret, &link.network, &link.id, *psk);
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
@@ -267,7 +284,11 @@ fn a_member_of_an_open_network_denies_everything_without_a_policy() {
         ..lab.machines[1].network().clone()
     };
     lab.machines[1].files.remove(&StateFile::Records);
-    lab.restart_as(1, lab.machines[1].node.identity.clone(), &network);
+    lab.restart_as(
+        1,
+        lab.machines[1].node.components().identity.clone(),
+        &network,
+    );
     assert!(!lab.machines[1].node.access().policy().document.allows_all());
     assert!(lab.machines[1].tables.peer(0).unwrap().filter.is_some());
 }

@@ -2,16 +2,20 @@ mod guest;
 mod mtu;
 mod vwire;
 
-use crate::tests::lab::{Flight, Lab, packet};
+use crate::lab::{Flight, Lab, packet};
 use component::state::StateFile;
 use fastpath::Tables;
 use fastpath::session::PlaintextKind;
 use fastpath::*;
+use nat::Remote;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::datagram::{Datagram, HEADER_LENGTH, TAG_LENGTH};
+use wire::icmp::Unreachable;
 use wire::offload::{Offload, PartialChecksum, SegmentKind, Segments};
+use wire::packet::Packet;
+use wire::transport::Transport;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -450,7 +454,7 @@ fn tcp(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
     match source {
         IpAddr::V4(_) => {
             bytes[9] = 6;
-            header::sum_ipv4(&mut bytes[..20]);
+            fastpath::sum_ipv4(&mut bytes[..20]);
         }
         IpAddr::V6(_) => bytes[6] = 6,
     }

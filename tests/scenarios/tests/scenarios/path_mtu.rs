@@ -1,6 +1,6 @@
 //! The MTU of the path to a peer, and of the interface.
 
-use crate::tests::lab::{Lab, packet};
+use crate::lab::{Lab, packet};
 use fastpath::Outbound;
 use nat::{MTU_ASSUMED, Mtu};
 use overlay::limits::INTERFACE_MTU_HOLD_TIME;
@@ -159,7 +159,7 @@ fn replies_to_mtu_probes_are_short() {
     let mut lab = Lab::with(&["b"]);
     lab.sent.clear();
     lab.chat(2 * SECOND);
-    let control = |flight: &&crate::tests::lab::Flight| {
+    let control = |flight: &&crate::lab::Flight| {
         matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)))
     };
     let long = lab

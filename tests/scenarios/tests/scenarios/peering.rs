@@ -1,199 +1,191 @@
-//! Peering alone: datagrams and messages go in, outputs come out.
+//! Sessions and paths between two or three machines, from the first packet to their loss.
 
-mod world;
-
-use crate::Output;
-use fastpath::DropReason;
-use nat::Remote;
-use overlay::PeeringOutput;
-use overlay::limits::STAGED_LIFE;
 use std::time::Duration;
+
+use nat::Remote;
 use wire::datagram::Datagram;
 use wire::handshake::HandshakeRefusal;
 use wire::icmp::Unreachable;
-use world::World;
+
+use super::lab::{Flight, Lab};
+use node::limits::STAGED_LIFE;
+use node::{DropReason, Event, PathView};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Gives a machine a packet for another one, which a worker could not send.
-fn stage(world: &mut World, at: usize, other: usize) {
-    let position = world.peer(at, other).position;
-    world.enter(at, |peering, context, now| {
-        peering
-            .staging
-            .handle_packet(Some(position), b"packet".to_vec(), context.transport, now)
+/// Loses all datagrams between the machines of each pair.
+fn separate(lab: &mut Lab, pairs: &[[usize; 2]]) {
+    let remotes = |pair: &[usize; 2]| pair.map(|at| lab.machines[at].remote);
+    let pairs = Vec::from_iter(pairs.iter().map(remotes));
+    lab.lose = Box::new(move |flight| {
+        let is_between =
+            |pair: &[Remote; 2]| pair.contains(&flight.from) && pair.contains(&flight.to);
+        pairs.iter().any(is_between)
     });
 }
 
-fn is_released(output: &PeeringOutput) -> bool {
-    matches!(output, PeeringOutput::External(Output::Io(Io::Release(packets))) if packets[..] == [b"packet"])
+/// Two machines that know each other, have just restarted, and have no session.
+fn restarted() -> Lab {
+    let mut lab = Lab::with(&["b"]);
+    lab.run(60 * SECOND);
+    separate(&mut lab, &[[0, 1]]);
+    for at in [0, 1] {
+        lab.restart(at);
+        lab.machines[at].events.clear();
+    }
+    lab
 }
 
-#[test]
-fn a_packet_waits_for_a_session_and_is_then_released() {
-    let mut world = World::new(2);
-    stage(&mut world, 0, 1);
-    assert!(!world.had(0, is_released));
-    world.run(SECOND);
-    let other = world.machines[1].id;
-    let outputs = &world.machines[0].outputs;
-    let connected = |output: &PeeringOutput| matches!(output, PeeringOutput::Established { node, path: Some(_), is_new: true } if *node == other);
-    let at = outputs
+fn count(lab: &Lab, at: usize, matches: fn(&Event) -> bool) -> usize {
+    lab.machines[at]
+        .events
         .iter()
-        .position(connected)
-        .expect("a session must be established");
-    let released = outputs.iter().position(is_released).unwrap();
-    assert!(released > at + 1, "the first session has no secret");
-    assert!(
-        matches!(outputs[released - 1], PeeringOutput::Established { node, .. } if node == other)
-    );
-    assert!(matches!(outputs[released + 1], PeeringOutput::Ready(node) if node == other));
-
-    world.machines[0].outputs.clear();
-    stage(&mut world, 0, 1);
-    assert!(world.had(
-        0,
-        |output| matches!(output, PeeringOutput::Retry { node, .. } if *node == other)
-    ));
+        .filter(|it| matches(it))
+        .count()
 }
 
 #[test]
-fn a_packet_to_a_silent_peer_is_refused() {
-    let mut world = World::new(2);
-    world.apart = vec![[0, 1]];
-    stage(&mut world, 0, 1);
-    world.run(STAGED_LIFE);
-    let is_refused = |output: &PeeringOutput| {
-        let reason = Unreachable::HostUnreachable;
-        matches!(output, PeeringOutput::External(Output::Io(Io::Unreachable { reason: why, .. })) if *why == reason)
-    };
-    assert!(!world.had(0, is_refused));
-    world.run(SECOND);
-    assert!(world.had(0, is_refused));
-}
+fn a_packet_waits_for_a_post_quantum_session() {
+    let mut lab = restarted();
+    lab.send(0, 1, b"packet");
+    separate(&mut lab, &[]);
 
-#[test]
-fn a_session_becomes_post_quantum_secure() {
-    let mut world = World::new(2);
-    world.run(5 * SECOND);
+    let is_post_quantum = |lab: &Lab, at, other| lab.peer(at, other).unwrap().is_post_quantum;
+    let mut has_waited = false;
+    while lab.machines[1].tun.is_empty() {
+        assert_eq!(lab.machines[0].unreachable, []);
+        has_waited |= is_post_quantum(&lab, 0, 1) == Some(false);
+        lab.run(Duration::from_millis(5));
+    }
+    assert!(has_waited, "the first session has no secret");
+    assert_eq!(lab.received(1), [b"packet"]);
     assert_eq!(
-        [world.peer(0, 1), world.peer(1, 0)].map(|peer| peer.is_post_quantum()),
+        [is_post_quantum(&lab, 0, 1), is_post_quantum(&lab, 1, 0)],
         [Some(true); 2]
     );
 }
 
 #[test]
+fn a_packet_to_a_silent_peer_is_refused() {
+    let mut lab = restarted();
+    lab.send(0, 1, b"packet");
+    lab.run(STAGED_LIFE - Duration::from_millis(1));
+    assert_eq!(lab.machines[0].unreachable, []);
+
+    lab.run(SECOND);
+    let reasons = lab.machines[0]
+        .unreachable
+        .iter()
+        .map(|(_, reason)| *reason);
+    assert_eq!(Vec::from_iter(reasons), [Unreachable::HostUnreachable]);
+}
+
+#[test]
 fn a_replayed_initiation_is_dropped_without_an_answer() {
-    let mut world = World::new(2);
-    world.run(Duration::from_millis(25));
+    let mut lab = Lab::with(&["b"]);
     let is_initiation =
-        |bytes: &&Vec<u8>| matches!(Datagram::parse(bytes), Some(Datagram::Initiation(_)));
-    let initiations: Vec<Vec<u8>> = world.sent.iter().filter(is_initiation).cloned().collect();
-    let sent = world.sent.len();
-    let remote = Remote::udp(([198, 51, 100, 9], 7).into());
-    for at in [0, 1] {
-        world.machines[at].outputs.clear();
-        for initiation in &initiations {
-            world.handle_datagram(at, initiation, remote);
-        }
-        let is_dropped = |output: &PeeringOutput| {
-            matches!(
-                output,
-                PeeringOutput::Dropped(DropReason::Handshake | DropReason::BadMac1)
-            )
-        };
-        assert!(world.machines[at].outputs.iter().all(is_dropped));
+        |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
+    let initiations = Vec::from_iter(lab.sent.iter().filter(is_initiation).cloned());
+    let dropped = |lab: &Lab| -> u64 {
+        let of = |at| lab.drops(at, DropReason::Handshake) + lab.drops(at, DropReason::BadMac1);
+        of(0) + of(1)
+    };
+    let (sent, before) = (lab.sent.len(), dropped(&lab));
+
+    let from = Remote::udp(([198, 51, 100, 9], 7).into());
+    for initiation in &initiations {
+        lab.arrive(&Flight {
+            from,
+            ..initiation.clone()
+        });
     }
-    assert_eq!(world.sent.len(), sent);
+    assert!(dropped(&lab) > before);
+    assert_eq!(lab.sent.len(), sent);
 }
 
 #[test]
 fn a_revoked_node_learns_why_it_gets_no_session() {
-    let mut world = World::new(2);
-    let [admin, node] = [0, 1].map(|at| world.machines[at].id);
-    world.revoke(1);
-    world.enter(0, |peering, context, now| {
-        peering.forget_peer(&node, context.transport, now)
-    });
-    world.run(SECOND);
-    let is_advertised = |output: &PeeringOutput| matches!(output, PeeringOutput::RefusedBy(by, HandshakeRefusal::Revoked) if *by == admin);
-    assert!(world.had(1, is_advertised));
-    assert!(!world.peer(1, 0).is_connected() && world.machines[0].transport.peers.is_empty());
+    let mut lab = restarted();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
+    separate(&mut lab, &[]);
+    lab.run(10 * SECOND);
+
+    let is_refusal =
+        |event: &Event| matches!(event, Event::RefusedBy(_, HandshakeRefusal::Revoked));
+    assert!(count(&lab, 1, is_refusal) > 0);
+    assert!(!lab.connected(1, 0) && lab.machines[0].node.components().peering.peers().is_empty());
 }
 
 #[test]
 fn a_peer_that_no_longer_answers_is_lost_until_it_is_back() {
-    let mut world = World::new(2);
-    world.run(5 * SECOND);
-    let lost = |output: &PeeringOutput| matches!(output, PeeringOutput::Lost(_));
-    assert!(world.peer(0, 1).is_connected() && !world.had(0, lost));
-    world.apart = vec![[0, 1]];
-    world.run(120 * SECOND);
-    assert!(!world.peer(0, 1).is_connected() && world.had(0, lost));
-    world.apart.clear();
-    world.run(60 * SECOND);
-    assert!(world.peer(0, 1).is_connected());
-    assert!(world.had(0, |output| matches!(
-        output,
-        PeeringOutput::Established { is_new: true, .. }
-    )));
+    let mut lab = Lab::with(&["b"]);
+    let is_loss = |event: &Event| matches!(event, Event::Lost(..));
+    assert_eq!(count(&lab, 0, is_loss), 0);
+
+    separate(&mut lab, &[[0, 1]]);
+    lab.run(120 * SECOND);
+    assert!(!lab.connected(0, 1) && count(&lab, 0, is_loss) > 0);
+
+    lab.machines[0].events.clear();
+    separate(&mut lab, &[]);
+    lab.run(60 * SECOND);
+    assert!(lab.connected(0, 1));
+    assert!(count(&lab, 0, |event| matches!(event, Event::Connected(..))) > 0);
 }
 
 #[test]
 fn a_hop_connects_machines_that_do_not_reach_each_other() {
-    let mut world = World::new(3);
-    world.apart = vec![[0, 2]];
-    world.run(10 * SECOND);
-    let hop = world.machines[1].id;
+    let mut lab = Lab::with(&["b", "c"]);
+    separate(&mut lab, &[[0, 2]]);
+    lab.run(120 * SECOND);
     for (at, other) in [(0, 2), (2, 0)] {
-        let Some(Remote::Circuit(label)) = world.peer(at, other).paths.primary() else {
-            panic!("{at}")
+        let path = PathView::Via {
+            hops: vec![(lab.id(1), "b".parse().unwrap())],
+            is_established: true,
         };
-        assert_eq!(world.machines[at].transport.circuits.hops_of(label), [hop]);
+        assert_eq!(lab.peer(at, other).unwrap().path, path);
     }
-    assert!(world.machines[1].transport.circuits.relayed_count() > 0);
-    // The hop disappears.
-    world.apart = vec![[0, 1], [1, 2], [0, 2]];
-    world.run(120 * SECOND);
-    assert!(!world.peer(0, 2).is_connected());
+    lab.send(0, 2, b"relayed");
+    lab.run(SECOND);
+    assert_eq!(lab.received(2), [b"relayed"]);
+
+    separate(&mut lab, &[[0, 1], [1, 2], [0, 2]]);
+    lab.run(120 * SECOND);
+    assert!(!lab.connected(0, 2));
 }
 
 #[test]
 fn a_machine_that_two_networks_can_dial_is_an_anchor() {
-    let mut world = World::new(3);
-    world.run(10 * SECOND);
-    let node = world.machines[0].id;
-    assert!(
-        world.machines[1]
-            .peering
-            .link_states
-            .topology()
-            .state(&node)
-            .is_some_and(|state| state.is_anchor)
-    );
+    let mut lab = Lab::with(&["b", "c"]);
+    for (at, ip) in [(1, [198, 51, 100, 1]), (2, [203, 0, 113, 1])] {
+        lab.machines[at].remote = Remote::udp((ip, 7000).into());
+    }
+    for at in 0..3 {
+        lab.restart(at);
+    }
+    lab.run(60 * SECOND);
+
+    let state = lab.machines[1]
+        .node
+        .components()
+        .peering
+        .topology()
+        .state(&lab.id(0));
+    assert!(state.is_some_and(|state| state.is_anchor));
 }
 
 #[test]
 fn a_ping_reports_its_round_trip_or_that_there_was_no_answer() {
-    let mut world = World::new(2);
-    let other = world.machines[1].id;
-    let ping = |world: &mut World| {
-        let ticket = world.enter(0, |peering, context, now| {
-            peering.pings.start(other, SECOND, context, now)
-        });
-        world.run(2 * SECOND);
-        let done = |output| {
-            let PeeringOutput::External(Output::Io(Io::PingDone { ticket, outcome })) = output
-            else {
-                return None;
-            };
-            Some((ticket, outcome))
-        };
-        let (of, outcome) = world.machines[0].outputs.drain(..).find_map(done).unwrap();
-        assert_eq!(Some(of), ticket);
+    let mut lab = Lab::with(&["b"]);
+    let ping = |lab: &mut Lab| {
+        let started = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now));
+        lab.run(2 * SECOND);
+        let (ticket, outcome) = lab.machines[0].pings.pop().unwrap();
+        assert_eq!(ticket, started.unwrap().0);
         outcome.map(|(round_trip, _)| round_trip)
     };
-    assert_eq!(ping(&mut world), Some(Duration::from_millis(20)));
-    world.apart = vec![[0, 1]];
-    assert_eq!(ping(&mut world), None);
+    assert_eq!(ping(&mut lab), Some(2 * lab.latency));
+    separate(&mut lab, &[[0, 1]]);
+    assert_eq!(ping(&mut lab), None);
 }

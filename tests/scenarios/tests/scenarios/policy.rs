@@ -1,12 +1,13 @@
 //! The access policy on several nodes: how it spreads, merges and survives, and how it is enforced.
 
-use crate::tests::lab::{Lab, any_member};
-use crate::{DropReason, Node};
+use crate::lab::{Lab, any_member};
 use component::CommandError;
 use component::state::StateFile;
 use fastpath::limits::REJECTIONS_MAX;
 use membership::InviteRequest;
 use naming::GuestRequest;
+use node::fixture::Internals;
+use node::{DropReason, Node};
 use policy::files::{self, RULES};
 use policy::{Ports, RegoResult, dns};
 use problem::Problem;
@@ -65,7 +66,8 @@ fn authors(lab: &Lab, at: usize) -> Vec<String> {
         .map(|version| {
             lab.machines[at]
                 .node
-                .name_of_node(&version.author)
+                .membership()
+                .name_of(&version.author)
                 .to_string()
         })
         .collect()
@@ -196,9 +198,11 @@ fn rules_and_history_survive_their_admin() {
         publish(&mut lab, 0, &only(&["everyone"])).unwrap();
         publish(&mut lab, 1, &only(&[])).unwrap();
         if is_revoked {
-            lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+            lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+                .unwrap();
         } else {
-            lab.command(1, |node, now| node.leave(false, now)).unwrap();
+            lab.command(1, |node, now| node.membership_mut().leave(false, now))
+                .unwrap();
         }
         lab.run(3 * SECOND);
         lab.restart(2);
@@ -219,7 +223,7 @@ fn the_policy_survives_new_keys_of_the_founder() {
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let next = keys::Identity::generate([77; 32]);
     let network = lab
-        .command(0, |node, now| node.successor(&next, now))
+        .command(0, |node, now| node.membership_mut().successor(&next, now))
         .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(5 * SECOND);
@@ -232,7 +236,8 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
     let mut lab = Lab::with_two_admins();
     publish(&mut lab, 0, &only(&[])).unwrap();
     isolate(&mut lab, 0);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     publish(&mut lab, 1, &only(&["everyone"])).unwrap();
     assert_eq!(document(&lab, 2), only(&["everyone"]));
     heal(&mut lab);
@@ -244,7 +249,9 @@ fn a_version_that_an_admin_signs_after_its_revocation_is_dropped() {
 fn a_member_cannot_take_a_name_that_has_rules() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:boss"])).unwrap();
-    let renamed = lab.command(1, |node, now| node.rename(None, name("boss"), now));
+    let renamed = lab.command(1, |node, now| {
+        node.membership_mut().rename(None, name("boss"), now)
+    });
     assert_eq!(renamed, Err(CommandError::NameInPolicy(name("boss"))));
     let admin = lab.id(0);
     lab.command(1, |node, now| {
@@ -258,8 +265,10 @@ fn a_member_cannot_take_a_name_that_has_rules() {
     lab.run(3 * SECOND);
     assert!(!reaches(&mut lab, 1, 0) && !reaches(&mut lab, joiner, 0));
     for (old, new) in [("b", "boss"), ("boss", "chief")] {
-        lab.command(0, |node, now| node.rename(Some(old), name(new), now))
-            .unwrap();
+        lab.command(0, |node, now| {
+            node.membership_mut().rename(Some(old), name(new), now)
+        })
+        .unwrap();
         assert!(reaches(&mut lab, 1, 0), "{new}");
     }
     assert!(
@@ -267,7 +276,10 @@ fn a_member_cannot_take_a_name_that_has_rules() {
             .iter()
             .any(|problem| problem.contains("boss is now called chief"))
     );
-    let again = lab.command(0, |node, now| node.rename(Some("chief"), name("head"), now));
+    let again = lab.command(0, |node, now| {
+        node.membership_mut()
+            .rename(Some("chief"), name("head"), now)
+    });
     assert_eq!(again, Err(CommandError::FormerNameInPolicy(name("boss"))));
 }
 
@@ -395,7 +407,8 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
     let mut lab = Lab::with_two_admins();
     isolate(&mut lab, 0);
     publish(&mut lab, 1, &only(&[])).unwrap();
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     heal(&mut lab);
     assert!(!reaches(&mut lab, 0, 2));
     assert!(holds_a_version(&lab, 2));
@@ -407,7 +420,7 @@ fn revoking_the_author_of_the_only_policy_opens_nothing() {
 #[test]
 fn no_setting_that_an_admin_changes_spreads_its_hold() {
     let mut lab = Lab::with_two_admins();
-    let phone = crate::tests::guest::request("phone", 1, None);
+    let phone = crate::guest::request("phone", 1, None);
     lab.command(2, |node, now| node.naming_mut().add_guest(phone, now))
         .unwrap();
     let rules = only(&["node:a", "node:c"]);
@@ -415,11 +428,13 @@ fn no_setting_that_an_admin_changes_spreads_its_hold() {
     lab.run(5 * SECOND);
     isolate(&mut lab, 0);
     publish(&mut lab, 1, &only(&[])).unwrap();
-    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().demote("b", now))
+        .unwrap();
     heal(&mut lab);
 
     // The member has applied the void version, and now becomes an admin.
-    lab.command(0, |node, now| node.promote("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("c", now))
+        .unwrap();
     lab.run(5 * SECOND);
     assert!(holds_a_version(&lab, 2));
     assert_ne!(document(&lab, 2), rules);
@@ -433,8 +448,8 @@ fn no_setting_that_an_admin_changes_spreads_its_hold() {
             let tagged = node.access_mut().tag("phone", vec![name("x")], now);
             tagged.map(drop)
         },
-        |node, now| node.broadcast_mut().switch_broadcast(true, now),
-        |node, now| node.allow_provisional(false, now),
+        |node, now| node.access_mut().switch_broadcast(true, now),
+        |node, now| node.access_mut().allow_provisional(false, now),
         |node, now| node.naming_mut().approve_exit("a", true, now).map(drop),
     ];
     for (number, change) in changes.into_iter().enumerate() {
@@ -459,14 +474,19 @@ fn a_joiner_does_not_wait_for_a_policy_that_has_become_void() {
     lab.run(SECOND);
 
     // The joiner knows only the number of the version, and starts after the end of its author.
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     heal(&mut lab);
     let joiner = lab.move_in(applicant);
-    assert_eq!(lab.machines[joiner].node.access.required(), Some(1));
+    assert_eq!(
+        lab.machines[joiner].node.components().access.required(),
+        Some(1)
+    );
     lab.run(30 * SECOND);
     assert!(!lab.machines[joiner].node.access().policy().is_outdated);
 
-    lab.command(0, |node, now| node.dismiss(&[], now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().dismiss(&[], now))
+        .unwrap();
     lab.run(5 * SECOND);
     assert!(reaches(&mut lab, 2, joiner));
 }
@@ -483,8 +503,10 @@ fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     lab.command(0, |node, now| node.access_mut().tag("c", vec![], now))
         .unwrap();
     for (old, new) in [("c", "d"), ("d", "e")] {
-        lab.command(1, |node, now| node.rename(Some(old), name(new), now))
-            .unwrap();
+        lab.command(1, |node, now| {
+            node.membership_mut().rename(Some(old), name(new), now)
+        })
+        .unwrap();
     }
     heal(&mut lab);
     assert!(
@@ -510,7 +532,7 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
     let check = |lab: &Lab, end, service| {
         lab.machines[0]
             .node
-            .peering()
+            .access()
             .check_vwire(&end, service)
             .map(|it| it.is_ok())
     };

@@ -1,7 +1,7 @@
 //! Each node knows which policy the others apply, and which they could apply.
 
-use crate::tests::lab::Lab;
-use crate::tests::policy::{only, publish};
+use crate::lab::Lab;
+use crate::policy::{only, publish};
 use policy::files;
 use problem::{PolicyObstacle, Warning};
 use std::time::Duration;

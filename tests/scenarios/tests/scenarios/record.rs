@@ -1,8 +1,8 @@
 //! Records: how nodes learn of each other, and the effects of changes.
 
-use crate::tests::lab::{Flight, Lab};
-use crate::{DropReason, Node};
+use crate::lab::{Flight, Lab};
 use component::Event;
+use node::{DropReason, Node};
 use std::time::Duration;
 use wire::datagram::Datagram;
 use wire::{Candidate, Kind, Name};
@@ -52,7 +52,8 @@ fn gossip_passes_through_nodes_that_are_not_admins() {
         (flight.from, flight.to) == (a, c) || (flight.from, flight.to) == (c, a)
     });
     lab.command(0, |node, now| {
-        node.assign("b", "10.7.0.77".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("b", "10.7.0.77".parse().unwrap(), now)
     })
     .unwrap();
     lab.run(SECOND);
@@ -68,7 +69,8 @@ fn a_lost_record_is_recovered_by_anti_entropy() {
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.to == c && is_control(flight));
     lab.command(0, |node, now| {
-        node.assign("b", "10.7.0.77".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("b", "10.7.0.77".parse().unwrap(), now)
     })
     .unwrap();
     lab.run(SECOND / 10);
@@ -94,7 +96,8 @@ fn changes_on_both_sides_of_a_partition_merge_afterwards() {
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
     lab.command(0, |node, now| {
-        node.assign("b", "10.7.0.77".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("b", "10.7.0.77".parse().unwrap(), now)
     })
     .unwrap();
     let moved = vec![Candidate::new("192.0.2.12:7000".parse().unwrap()).unwrap()];
@@ -135,7 +138,8 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     let old = lab.mesh(1)[0];
     lab.command(0, |node, now| {
-        node.assign("b", "10.7.0.77".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("b", "10.7.0.77".parse().unwrap(), now)
     })
     .unwrap();
     lab.run(SECOND);
@@ -154,7 +158,7 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
     );
     for at in [0, 2] {
         lab.send(at, 1, b"by the new address");
-        let late = crate::tests::lab::packet(lab.mesh(at)[0], old, b"by the old one");
+        let late = crate::lab::packet(lab.mesh(at)[0], old, b"by the old one");
         lab.outbound(at, &late);
     }
     lab.run(SECOND);
@@ -176,7 +180,8 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
 fn an_admin_can_assign_its_own_address() {
     let mut lab = Lab::with(&["b"]);
     lab.command(0, |node, now| {
-        node.assign("a", "10.7.0.9".parse().unwrap(), now)
+        node.membership_mut()
+            .assign("a", "10.7.0.9".parse().unwrap(), now)
     })
     .unwrap();
     lab.run(SECOND);
@@ -190,7 +195,8 @@ fn an_admin_can_assign_its_own_address() {
 #[test]
 fn a_revocation_ends_all_sessions_and_notifies_the_node() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND / 10);
     for at in [0, 1] {
         assert!(!lab.connected(at, 2), "{at}");
@@ -231,7 +237,8 @@ fn a_node_that_missed_its_revocation_learns_it_from_a_handshake() {
     let mut lab = Lab::with(&["b", "c"]);
     let c = lab.machines[2].remote;
     lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND);
     lab.lose = Box::new(|_| false);
     lab.run(60 * SECOND);
@@ -252,14 +259,14 @@ fn an_address_conflict_from_a_partition_is_resolved() {
     let mut lab = Lab::new();
     let admin = membership::InviteRequest {
         role: wire::invite::InviteRole::Admin,
-        ..crate::tests::lab::any_member()
+        ..crate::lab::any_member()
     };
     let invite = lab.invite(0, &admin);
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     let b = lab.move_in(b);
     let c = lab.enrol("c");
-    let invite = lab.invite(b, &crate::tests::lab::any_member());
+    let invite = lab.invite(b, &crate::lab::any_member());
     let d = lab.apply(&invite, "d");
     lab.run(SECOND);
     let d = lab.move_in(d);
@@ -267,10 +274,10 @@ fn an_address_conflict_from_a_partition_is_resolved() {
     let side = [lab.machines[0].remote, lab.machines[c].remote];
     lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     let wish = "10.7.0.50".parse().unwrap();
-    lab.command(0, |node, now| node.assign("c", wish, now))
+    lab.command(0, |node, now| node.membership_mut().assign("c", wish, now))
         .unwrap();
     lab.run(2 * SECOND);
-    lab.command(b, |node, now| node.assign("d", wish, now))
+    lab.command(b, |node, now| node.membership_mut().assign("d", wish, now))
         .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.mesh(c)[0], lab.mesh(d)[0]);
@@ -292,17 +299,19 @@ fn a_former_member_leaves_no_links_behind() {
     lab.run(5 * SECOND);
     let c = lab.id(2);
     let tells = |node: &mut Node, _| {
-        node.directory
+        node.components()
+            .directory
             .registry()
             .iter()
             .any(|r| r.body().kind == Kind::LinkState && r.body().owner == c)
     };
     assert!((0..2).all(|at| lab.command(at, tells)));
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND);
     // Otherwise a node's records would depend on whether the revocation or the links arrived first.
     assert!((0..2).all(|at| !lab.command(at, tells)));
     assert!((0..2).all(|at| lab.command(at, |node, _| {
-        node.peering.link_states.topology().state(&c).is_none()
+        node.components().peering.topology().state(&c).is_none()
     })));
 }

@@ -1,6 +1,6 @@
 //! The root key outlives the machine that held it.
 
-use crate::tests::lab::{Lab, any_member};
+use crate::lab::{Lab, any_member};
 use component::CommandError;
 use membership::InviteRequest;
 use membership::limits::ROOT_KEY_LOAN_FOR_DUTIES;
@@ -16,8 +16,10 @@ fn names() -> [Name; 3] {
 }
 
 fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
-    lab.command(0, |node, now| node.recovery_keys(holders, now))
-        .unwrap()
+    lab.command(0, |node, now| {
+        node.membership_mut().recovery_keys(holders, now)
+    })
+    .unwrap()
 }
 
 #[test]
@@ -26,20 +28,23 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let key = copies(&mut lab, None);
     lab.machines[0].is_up = false;
     let refused = lab
-        .command(1, |node, now| node.revoke("a", now))
+        .command(1, |node, now| node.membership_mut().revoke("a", now))
         .unwrap_err();
     assert_eq!(
         refused,
         CommandError::NotRoot,
         "the remaining admin must not be able to revoke the founder"
     );
-    let recovered = lab.command(2, |node, now| node.recover(&key, now)).unwrap();
+    let recovered = lab
+        .command(2, |node, now| node.membership_mut().recover(&key, now))
+        .unwrap();
     assert_eq!(recovered.node, lab.id(2));
     lab.run(SECOND);
     assert!(lab.view(2).own.roles.admin && lab.view(2).has_root_key);
     assert!(lab.peer(1, 2).is_some() && lab.connected(1, 2));
     for lost in ["a", "b"] {
-        lab.command(2, |node, now| node.revoke(lost, now)).unwrap();
+        lab.command(2, |node, now| node.membership_mut().revoke(lost, now))
+            .unwrap();
     }
     lab.run(SECOND);
     assert!(
@@ -75,8 +80,10 @@ fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
 fn two_machines_may_hold_the_root_key() {
     let mut lab = Lab::with(&["b", "c"]);
     let shares = copies(&mut lab, Some(names()));
-    lab.command(1, |node, now| node.recover(&shares[1..], now))
-        .unwrap();
+    lab.command(1, |node, now| {
+        node.membership_mut().recover(&shares[1..], now)
+    })
+    .unwrap();
     lab.run(SECOND);
     for (at, name) in [(0, "d"), (1, "e")] {
         let invite = lab.invite(
@@ -95,8 +102,10 @@ fn two_machines_may_hold_the_root_key() {
             "{name}"
         );
     }
-    lab.command(0, |node, now| node.revoke("e", now)).unwrap();
-    lab.command(1, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("e", now))
+        .unwrap();
+    lab.command(1, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.run(SECOND);
     assert!(lab.view(3).is_revoked && lab.view(4).is_revoked);
     assert!(lab.connected(0, 1) && lab.connected(1, 2) && lab.connected(0, 2));
@@ -125,13 +134,15 @@ fn invalid_recovery_keys_are_rejected() {
         (vec![stranger], RecoveryError::OtherNetwork),
     ] {
         let refused = lab
-            .command(1, |node, now| node.recover(&keys, now))
+            .command(1, |node, now| node.membership_mut().recover(&keys, now))
             .unwrap_err();
         assert_eq!(refused, CommandError::Recovery(error));
     }
     assert!(!lab.view(1).has_root_key && !lab.view(1).own.roles.admin);
     let refused = lab
-        .command(1, |node, now| node.recovery_keys(None, now))
+        .command(1, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
 }
@@ -153,31 +164,35 @@ fn a_root_key_without_a_backup_is_reported_once_there_are_members() {
 /// A lab whose founder has erased the root key, and the copy on paper.
 fn with_a_paper_key() -> (Lab, Vec<RecoveryKey>) {
     let mut lab = Lab::with(&["b", "c"]);
-    let refused = lab.command(0, |node, now| node.erase_root_key(now));
+    let refused = lab.command(0, |node, now| node.certificates_mut().erase_root_key(now));
     assert_eq!(refused, Err(CommandError::NoRootCopy));
 
     let key = copies(&mut lab, None);
-    lab.command(0, |node, now| node.erase_root_key(now))
+    lab.command(0, |node, now| node.certificates_mut().erase_root_key(now))
         .unwrap();
     lab.run(SECOND);
     (lab, key)
 }
 
 fn lend(lab: &mut Lab, at: usize, key: &[RecoveryKey]) {
-    lab.command(at, |node, _| node.lend_root_key(key)).unwrap();
+    lab.command(at, |node, _| {
+        node.components_mut().membership.lend_root_key(key)
+    })
+    .unwrap();
 }
 
 #[test]
 fn a_lent_root_key_serves_one_command_and_is_never_stored() {
     let (mut lab, key) = with_a_paper_key();
-    let refused = lab.command(0, |node, now| node.promote("b", now));
+    let refused = lab.command(0, |node, now| node.membership_mut().promote("b", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
 
     lend(&mut lab, 0, &key);
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.command(0, |node, now| node.use_lent_root_key(now));
-    lab.command(0, |node, _| node.return_root_key());
-    let refused = lab.command(0, |node, now| node.promote("c", now));
+    lab.command(0, |node, _| node.end_call());
+    let refused = lab.command(0, |node, now| node.membership_mut().promote("c", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
     lab.run(SECOND);
     assert!(lab.view(1).own.roles.admin);
@@ -188,19 +203,21 @@ fn a_lent_root_key_serves_one_command_and_is_never_stored() {
     lab.command(0, |node, now| node.close(now));
     assert!(!lab.machines[0].files.values().any(has_key));
     lab.restart(0);
-    assert!(!lab.machines[0].node.can_use_root_key());
+    assert!(!lab.machines[0].node.membership().can_use_root_key());
 }
 
 #[test]
 fn a_member_with_the_paper_key_revokes_a_stolen_founder() {
     let (mut lab, key) = with_a_paper_key();
     lend(&mut lab, 1, &key);
-    lab.command(1, |node, now| node.promote("b", now)).unwrap();
-    lab.command(1, |node, now| node.revoke("a", now)).unwrap();
-    lab.command(1, |node, _| node.return_root_key());
+    lab.command(1, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
+    lab.command(1, |node, now| node.membership_mut().revoke("a", now))
+        .unwrap();
+    lab.command(1, |node, _| node.end_call());
     lab.run(20 * SECOND);
 
-    assert!(!lab.machines[1].node.can_use_root_key());
+    assert!(!lab.machines[1].node.membership().can_use_root_key());
     assert!(lab.view(0).is_revoked && lab.connected(1, 2) && !lab.connected(2, 0));
     assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [1, 2, 2]);
 }
@@ -217,13 +234,13 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
         life: 7200 * SECOND,
         ..request.clone()
     };
-    let refused = lab.command(0, |node, now| node.invite(&long, now));
+    let refused = lab.command(0, |node, now| node.membership_mut().invite(&long, now));
     assert_eq!(refused, Err(CommandError::LoanTooLong));
 
     let invite = lab.invite(0, &request);
-    lab.command(0, |node, _| node.return_root_key());
+    lab.command(0, |node, _| node.end_call());
     lab.run(2 * ROOT_KEY_LOAN_FOR_DUTIES);
-    assert!(!lab.machines[0].node.can_use_root_key());
+    assert!(!lab.machines[0].node.membership().can_use_root_key());
 
     let applicant = lab.apply(&invite, "d");
     lab.run(SECOND);
@@ -245,7 +262,7 @@ fn a_restart_cancels_the_invites_that_a_lent_root_key_has_served() {
     lab.restart(0);
     lab.run(10 * SECOND);
 
-    let invites = lab.command(0, |node, now| node.invites(now));
+    let invites = lab.command(0, |node, now| node.membership().invites(now));
     let invite = invites.iter().find(|it| it.terms.id == id).unwrap();
     assert_eq!(invite.state, membership::InviteState::Cancelled);
 }

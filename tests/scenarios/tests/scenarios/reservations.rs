@@ -1,9 +1,9 @@
 //! Names in the access policy, the names of workloads, and their etcd.
 
-use crate::tests::guest::request;
-use crate::tests::lab::{Lab, packet};
-use crate::tests::rotation::{replacing, rotate};
-use crate::tests::service::{name, publish, seen, web};
+use crate::guest::request;
+use crate::lab::{Lab, packet};
+use crate::rotation::{replacing, rotate};
+use crate::service::{name, publish, seen, web};
 use component::CommandError;
 use naming::{NameReservation, PublishError, PublishedService};
 use std::time::Duration;
@@ -54,7 +54,7 @@ fn only_an_admin_gives_a_name_in_a_rule_an_owner() {
     let mut lab = Lab::with(&["b", "c"]);
     // Like a hostile member, b ignores the rule when it publishes.
     lab.machines[1].is_up = false;
-    crate::tests::policy::publish(&mut lab, 0, RULE).unwrap();
+    crate::policy::publish(&mut lab, 0, RULE).unwrap();
     publish(&mut lab, 1, web()).unwrap();
     lab.machines[1].is_up = true;
     lab.run(3 * SETTLE);
@@ -64,8 +64,10 @@ fn only_an_admin_gives_a_name_in_a_rule_an_owner() {
         Err(PublishError::ReservedName(name("web")))
     );
 
-    lab.command(0, |node, now| node.delegate("b", vec![name("web")], now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().delegate("b", vec![name("web")], now)
+    })
+    .unwrap();
     lab.run(SETTLE);
     assert_eq!(seen(&lab, 2), Some((lab.id(1), vec![lab.id(1)])));
 }
@@ -76,7 +78,7 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
     publish(&mut lab, 2, web()).unwrap();
     // The rule comes before the automatic attestation.
     lab.run(Duration::from_secs(1));
-    crate::tests::policy::publish(&mut lab, 0, RULE).unwrap();
+    crate::policy::publish(&mut lab, 0, RULE).unwrap();
     lab.run(SETTLE);
     unpublish(&mut lab, 2);
     lab.restart(0);
@@ -106,19 +108,22 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
 
     // The former owner goes on claiming the name.
     for names in [vec![name("web")], vec![]] {
-        lab.command(0, |node, now| node.delegate("b", names, now))
-            .unwrap();
+        lab.command(0, |node, now| {
+            node.membership_mut().delegate("b", names, now)
+        })
+        .unwrap();
         lab.run(SETTLE);
         assert_eq!(seen(&lab, 0), Some((lab.id(1), vec![])));
     }
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(10 * SETTLE);
     assert_eq!(
         seen(&lab, 0),
         Some((lab.id(1), vec![])),
         "a revocation gives the name to no other member"
     );
-    crate::tests::policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
+    crate::policy::publish(&mut lab, 0, "default = 'allow'").unwrap();
     lab.run(SETTLE);
     assert_eq!(seen(&lab, 0), Some((lab.id(2), vec![lab.id(2)])));
 }
@@ -127,7 +132,7 @@ fn a_name_in_a_rule_stays_with_its_owner_until_an_admin_moves_it() {
 #[test]
 fn only_hosts_can_publish_under_the_names_of_a_workload() {
     let mut lab = Lab::with(&["b", "eve", "d"]);
-    crate::tests::policy::publish(&mut lab, 0, HOSTS).unwrap();
+    crate::policy::publish(&mut lab, 0, HOSTS).unwrap();
     let host = lab.id(1);
     let eve = lab.id(2);
     let honest = [0, 1, 3];
@@ -174,7 +179,9 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
         publish(&mut lab, 3, web()),
         Err(PublishError::ReservedName(name("web")))
     );
-    let renamed = lab.command(0, |node, now| node.rename(Some("d"), name("web-1"), now));
+    let renamed = lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("d"), name("web-1"), now)
+    });
     assert_eq!(renamed, Err(CommandError::NameTaken(name("web-1"))));
     publish(&mut lab, 1, shared()).unwrap();
     show(&mut lab, &honest, &[reported]);
@@ -194,7 +201,7 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
 fn the_host_of_another_workload_takes_no_name_of_a_replica() {
     let mut lab = Lab::with(&["eve"]);
     let policy = "default = 'allow'\n[[allow]]\nfrom = 'node:eve'\nto = 'host:site'";
-    crate::tests::policy::publish(&mut lab, 0, policy).unwrap();
+    crate::policy::publish(&mut lab, 0, policy).unwrap();
     let mut heads = vec![head(&lab, 0, 1, false)];
     for (guest, key) in [("web-0", 5), ("web-etcd-0", 6)] {
         lab.command(1, |node, now| {
@@ -217,7 +224,7 @@ fn only_the_hosts_of_the_listed_sets_publish_under_a_name_without_replicas() {
     let mut lab = Lab::with(&["b", "eve"]);
     let policy = "default = 'allow'\n[[allow]]\nfrom = 'node:b'\nto = 'host:shop'
         [[allow]]\nfrom = 'node:eve'\nto = 'host:site'";
-    crate::tests::policy::publish(&mut lab, 0, policy).unwrap();
+    crate::policy::publish(&mut lab, 0, policy).unwrap();
     let service = |publisher, generation, set: Option<&str>| NameReservation {
         has_replicas: false,
         sets: set.map(|set| vec![name(set)]),

@@ -1,8 +1,8 @@
 //! Nodes with other protocol revisions: later ones, and incompatible ones.
 
-use crate::DropReason;
-use crate::tests::lab::Lab;
+use crate::lab::Lab;
 use component::Event;
+use node::DropReason;
 use overlay::limits::REJECT_AFTER;
 use std::time::Duration;
 use wire::datagram::Datagram;
@@ -121,7 +121,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
             let why = lab.machines[at]
                 .node
-                .status()
+                .peering()
                 .why(&lab.id(1 - at), lab.now)
                 .unwrap();
             let advice: Vec<_> = why.advice.iter().map(ToString::to_string).collect();

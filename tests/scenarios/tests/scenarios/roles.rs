@@ -1,15 +1,15 @@
 //! Promotion and demotion. A demoted admin keeps its keys and its old credential, and signs with
 //! them.
 
-use crate::RoleChange;
-use crate::tests::authority::{invented, revocation};
-use crate::tests::guest::request;
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::{document, heal, isolate, only, publish, reaches};
-use crate::tests::service::{publish as publish_service, web};
+use crate::authority::{invented, revocation};
+use crate::guest::request;
+use crate::lab::{Lab, any_member};
+use crate::policy::{document, heal, isolate, only, publish, reaches};
+use crate::service::{publish as publish_service, web};
 use component::CommandError;
 use ledger::{Decision, Ledger, RemovedGuest};
 use membership::limits::EPOCH_PAUSE;
+use node::RoleChange;
 use problem::Warning;
 use std::time::Duration;
 use wire::policy::CompressedFiles;
@@ -26,12 +26,16 @@ fn name(text: &str) -> Name {
 }
 
 fn is_admin(lab: &Lab, at: usize, other: usize) -> bool {
-    lab.machines[at].node.members().is_admin(&lab.id(other))
+    lab.machines[at]
+        .node
+        .membership()
+        .members()
+        .is_admin(&lab.id(other))
 }
 
 fn demote(lab: &mut Lab) -> RoleChange {
     let change = lab
-        .command(FOUNDER, |node, now| node.demote("b", now))
+        .command(FOUNDER, |node, now| node.membership_mut().demote("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     change
@@ -54,7 +58,7 @@ fn abuse(lab: &mut Lab, mut backup: Ledger) -> NodeId {
     let (eve, admission) = invented(&member);
     let phone = lab.machines[MEMBER]
         .node
-        .naming()
+        .membership()
         .select_guest("phone")
         .unwrap();
     let guest = RemovedGuest {
@@ -99,16 +103,26 @@ fn assert_unharmed(lab: &Lab, invented: NodeId, policy: &str) {
     for at in [FOUNDER, ADMIN, MEMBER] {
         let node = &lab.machines[at].node;
         assert_eq!(
-            node.members()
+            node.membership()
+                .members()
                 .credentials(&lab.id(MEMBER))
                 .map(|it| it.name.as_str()),
             Some("c"),
             "at {at}"
         );
-        assert!(node.members().credentials(&invented).is_none(), "at {at}");
         assert!(
-            node.members().ledger.network_key().unwrap().epoch < 99
-                && node.naming().select_guest("phone").is_ok(),
+            node.membership().members().credentials(&invented).is_none(),
+            "at {at}"
+        );
+        assert!(
+            node.membership()
+                .members()
+                .ledger()
+                .network_key()
+                .unwrap()
+                .epoch
+                < 99
+                && node.membership().select_guest("phone").is_ok(),
             "at {at}"
         );
         assert_eq!(document(lab, at), policy, "at {at}");
@@ -131,12 +145,12 @@ fn with_a_phone_and_a_policy() -> (Lab, String) {
 fn a_promoted_member_works_as_an_admin_without_a_restart() {
     let mut lab = Lab::with(&["b", "c"]);
     assert!(
-        lab.command(FOUNDER, |node, now| node.promote("b", now))
+        lab.command(FOUNDER, |node, now| node.membership_mut().promote("b", now))
             .unwrap()
             .is_changed
     );
     assert!(
-        !lab.command(FOUNDER, |node, now| node.promote("b", now))
+        !lab.command(FOUNDER, |node, now| node.membership_mut().promote("b", now))
             .unwrap()
             .is_changed
     );
@@ -151,10 +165,17 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
     lab.run(20 * SECOND);
     let member = &lab.machines[MEMBER].node;
     assert!(
-        lab.connected(MEMBER, d) && member.naming().select_guest("phone").unwrap().v4.is_some()
+        lab.connected(MEMBER, d)
+            && member
+                .membership()
+                .select_guest("phone")
+                .unwrap()
+                .v4
+                .is_some()
     );
     assert_eq!(
         member
+            .components()
             .directory
             .registry()
             .of_owner(Kind::Attestation, lab.id(ADMIN))
@@ -167,20 +188,28 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
 fn role_changes_need_the_root_key_and_name_its_holder() {
     let mut lab = Lab::with_two_admins();
     assert_eq!(
-        lab.command(ADMIN, |node, now| node.promote("c", now)),
+        lab.command(ADMIN, |node, now| node.membership_mut().promote("c", now)),
         Err(CommandError::NotRoot)
     );
-    lab.command(FOUNDER, |node, now| {
+    lab.command(FOUNDER, |node, _| {
         node.presence_mut()
-            .handle_machine_report(MachineReport::new("", ""), now)
+            .handle_machine_report(MachineReport::new("", ""))
     });
     lab.run(SECOND);
     for at in [ADMIN, MEMBER] {
         let refused = Err(CommandError::RootKeyElsewhere(name("a")));
-        assert_eq!(lab.command(at, |node, now| node.promote("c", now)), refused);
-        assert_eq!(lab.command(at, |node, now| node.demote("b", now)), refused);
+        assert_eq!(
+            lab.command(at, |node, now| node.membership_mut().promote("c", now)),
+            refused
+        );
+        assert_eq!(
+            lab.command(at, |node, now| node.membership_mut().demote("b", now)),
+            refused
+        );
     }
-    let renamed = lab.command(ADMIN, |node, now| node.rename(Some("a"), name("desk"), now));
+    let renamed = lab.command(ADMIN, |node, now| {
+        node.membership_mut().rename(Some("a"), name("desk"), now)
+    });
     assert_eq!(renamed, Err(CommandError::RootKeyElsewhere(name("a"))));
 }
 
@@ -188,17 +217,21 @@ fn role_changes_need_the_root_key_and_name_its_holder() {
 fn a_holder_of_the_root_key_is_not_demoted() {
     let mut lab = Lab::with_two_admins();
     let key = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
-    lab.command(ADMIN, |node, now| {
+    lab.command(ADMIN, |node, _| {
         node.presence_mut()
-            .handle_machine_report(MachineReport::new("", ""), now)
+            .handle_machine_report(MachineReport::new("", ""))
     });
-    lab.command(ADMIN, |node, now| node.recover(&key, now))
+    lab.command(ADMIN, |node, now| node.membership_mut().recover(&key, now))
         .unwrap();
     lab.run(SECOND);
     for holder in ["a", "b"] {
-        let refused = lab.command(FOUNDER, |node, now| node.demote(holder, now));
+        let refused = lab.command(FOUNDER, |node, now| {
+            node.membership_mut().demote(holder, now)
+        });
         assert_eq!(refused, Err(CommandError::HoldsRootKey(name(holder))));
     }
 }
@@ -208,7 +241,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     let (mut lab, policy) = with_a_phone_and_a_policy();
     let kept = admit(&mut lab, "kept");
     let gone = admit(&mut lab, "gone");
-    lab.command(ADMIN, |node, now| node.revoke("gone", now))
+    lab.command(ADMIN, |node, now| node.membership_mut().revoke("gone", now))
         .unwrap();
     lab.command(ADMIN, |node, now| {
         node.naming_mut().revoke_guest("phone", now)
@@ -229,22 +262,34 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     for at in [FOUNDER, ADMIN, MEMBER, kept] {
         let node = &lab.machines[at].node;
         assert!(
-            !is_admin(&lab, at, ADMIN) && node.members().is_former(&lab.id(gone)),
+            !is_admin(&lab, at, ADMIN) && node.membership().members().is_former(&lab.id(gone)),
             "at {at}"
         );
         assert!(at == kept || lab.connected(at, kept), "at {at}");
-        assert_eq!(node.members().ledger.removed_guests().count(), 1);
         assert_eq!(
-            node.directory.registry().digest(),
-            lab.machines[FOUNDER].node.directory.registry().digest()
+            node.membership()
+                .members()
+                .ledger()
+                .removed_guests()
+                .count(),
+            1
         );
         assert_eq!(
-            (document(&lab, at), node.epoch()),
+            node.components().directory.registry().digest(),
+            lab.machines[FOUNDER]
+                .node
+                .components()
+                .directory
+                .registry()
+                .digest()
+        );
+        assert_eq!(
+            (document(&lab, at), node.membership().epoch()),
             (policy.clone(), lab.view(FOUNDER).epoch)
         );
     }
     assert_eq!(
-        lab.command(ADMIN, |node, now| node.revoke("c", now)),
+        lab.command(ADMIN, |node, now| node.membership_mut().revoke("c", now)),
         Err(CommandError::NotAdmin)
     );
 }
@@ -278,7 +323,7 @@ fn a_second_promotion_does_not_revive_void_signatures() {
     let backup = lab.ledger(ADMIN);
     demote(&mut lab);
     let invented = abuse(&mut lab, backup);
-    lab.command(FOUNDER, |node, now| node.promote("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().promote("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     lab.restart(MEMBER);
@@ -298,7 +343,7 @@ fn a_node_that_learns_of_a_demotion_late_undoes_the_later_signatures() {
     demote(&mut lab);
     let late = admit(&mut lab, "late");
     publish(&mut lab, ADMIN, &only(&["node:b"])).unwrap();
-    lab.command(ADMIN, |node, now| node.revoke("c", now))
+    lab.command(ADMIN, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(5 * SECOND);
     assert!(lab.view(MEMBER).is_revoked);
@@ -314,7 +359,7 @@ fn a_node_that_learns_of_a_demotion_late_undoes_the_later_signatures() {
 
     // The removals are held where they have applied.
     assert!(!reaches(&mut lab, MEMBER, ADMIN));
-    lab.command(FOUNDER, |node, now| node.dismiss(&[], now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().dismiss(&[], now))
         .unwrap();
     lab.run(5 * SECOND);
     assert!(reaches(&mut lab, MEMBER, ADMIN) && reaches(&mut lab, FOUNDER, MEMBER));
@@ -339,7 +384,7 @@ fn ending_an_admin_warns_of_browsers_and_of_a_missing_peer() {
         days: 30,
     };
     let revoke = |lab: &mut Lab, name| {
-        let change = lab.command(FOUNDER, |node, now| node.revoke(name, now));
+        let change = lab.command(FOUNDER, |node, now| node.membership_mut().revoke(name, now));
         change.unwrap().warnings
     };
 

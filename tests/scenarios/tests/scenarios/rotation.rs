@@ -1,6 +1,6 @@
 //! Key rotation: the machine keeps its name and addresses, and the old keys become invalid.
 
-use crate::tests::lab::{Lab, any_member};
+use crate::lab::{Lab, any_member};
 use component::CommandError;
 use keys::Identity;
 use membership::InviteRequest;
@@ -27,7 +27,8 @@ pub(super) fn rotate(lab: &mut Lab, at: usize, invite: &Invite) {
     let applicant = lab.apply_as(next.clone(), invite, "any", false);
     lab.run(SECOND);
     let (network, _) = lab.applicants[applicant].outcome.clone().unwrap().unwrap();
-    lab.command(at, |node, now| node.leave(true, now)).unwrap();
+    lab.command(at, |node, now| node.membership_mut().leave(true, now))
+        .unwrap();
     lab.restart_as(at, next, &network);
     lab.run(5 * SECOND);
 }
@@ -91,12 +92,16 @@ fn rotating_an_admin_needs_the_root_and_keeps_its_invitees() {
     lab.enrol_admin("d");
     lab.run(3 * SECOND);
     let refused = lab
-        .command(3, |node, now| node.invite(&replacing("b"), now))
+        .command(3, |node, now| {
+            node.membership_mut().invite(&replacing("b"), now)
+        })
         .unwrap_err();
     assert_eq!(refused, CommandError::NotRoot);
     let next = next();
     let refused = lab
-        .command(b, |node, now| node.successor(&next, now).map(drop))
+        .command(b, |node, now| {
+            node.membership_mut().successor(&next, now).map(drop)
+        })
         .unwrap_err();
     assert_eq!(
         refused,
@@ -115,7 +120,7 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
     let mesh = lab.mesh(0);
     let next = next();
     let network = lab
-        .command(0, |node, now| node.successor(&next, now))
+        .command(0, |node, now| node.membership_mut().successor(&next, now))
         .unwrap();
     lab.restart_as(0, next, &network);
     lab.run(5 * SECOND);
@@ -129,7 +134,8 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
         .unwrap();
     assert_eq!(old.state, component::PeerState::Revoked);
     lab.restart(0);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     assert!(lab.view(1).is_revoked && lab.connected(0, 2));
 }
@@ -138,11 +144,14 @@ fn a_founder_signs_its_own_successor_and_revokes_itself() {
 fn a_replacement_invite_fails_for_the_issuer_itself_and_works_for_a_revoked_machine() {
     let mut lab = Lab::with(&["b", "c"]);
     let oneself = lab
-        .command(0, |node, now| node.invite(&replacing("a"), now))
+        .command(0, |node, now| {
+            node.membership_mut().invite(&replacing("a"), now)
+        })
         .unwrap_err();
     assert_eq!(oneself, CommandError::Oneself("a".parse().unwrap()));
     let mesh = lab.mesh(1);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     let invite = lab.invite(0, &replacing("b"));
     let applicant = lab.apply(&invite, "laptop");
     lab.run(SECOND);
@@ -160,7 +169,8 @@ fn leaving_with_stolen_keys_does_not_prevent_the_owners_rotation() {
     let mut lab = Lab::with(&["b", "c"]);
     let name = lab.view(1).own.name;
     let mesh = lab.mesh(1);
-    lab.command(1, |node, now| node.leave(false, now)).unwrap();
+    lab.command(1, |node, now| node.membership_mut().leave(false, now))
+        .unwrap();
     lab.run(2 * SECOND);
     let invite = lab.invite(0, &replacing("b"));
     let applicant = lab.apply(&invite, "laptop");

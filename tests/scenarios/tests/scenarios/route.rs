@@ -1,11 +1,11 @@
 //! Subnets behind nodes: advertisement, approval, rejection and failover.
 
-use crate::DropReason;
-use crate::tests::lab::{Lab, packet};
+use crate::lab::{Lab, packet};
 use component::CommandError;
 use fastpath::Outbound;
 use ipnet::IpNet;
 use naming::{Consent, HostNetworks, RouteRefusal, RouteState};
+use node::DropReason;
 use std::net::IpAddr;
 use std::time::Duration;
 use wire::record::{AdvertisedRoute, FaultCause, ForwardingFault};
@@ -33,8 +33,10 @@ fn offer(lab: &mut Lab, at: usize, prefixes: &[&str]) {
 }
 
 fn approve(lab: &mut Lab, router: &str, prefix: &str) {
-    lab.command(0, |node, now| node.approve_route(router, net(prefix), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().approve_route(router, net(prefix), now)
+    })
+    .unwrap();
     lab.run(SECOND);
 }
 
@@ -112,8 +114,10 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
     offer(&mut lab, 1, &[OFFICE]);
     lab.run(SECOND);
     assert_eq!(came_by(&mut lab, 2), Some(1));
-    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().reject_route("b", net(OFFICE), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!(came_by(&mut lab, 2), None);
@@ -184,7 +188,7 @@ fn a_router_that_cannot_forward_is_used_only_without_another_one() {
 #[test]
 fn a_router_with_a_fault_is_left_only_for_a_standby_that_answers() {
     const CLIENT: usize = 20;
-    let mut lab = crate::tests::machines::large();
+    let mut lab = crate::machines::large();
     let idle: Vec<usize> = (1..CLIENT)
         .filter(|at| !lab.connected(CLIENT, *at))
         .collect();
@@ -419,7 +423,8 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
 #[test]
 fn a_revoked_machine_does_not_send_packets_for_a_subnet_to_its_gateway() {
     let mut lab = office();
-    lab.command(0, |node, now| node.revoke("d", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("d", now))
+        .unwrap();
     lab.run(5 * SECOND);
     let host = &lab.machines[3].host_routes;
     assert!(host.taken.is_empty());
@@ -495,8 +500,10 @@ fn an_approved_subnet_without_a_router_is_blocked_except_on_the_approved_node() 
     assert_eq!(lab.machines[2].host_routes.blocked, [net(OFFICE)]);
     assert!(lab.machines[2].node.naming().routes()[0].is_blocked);
     assert_eq!(lab.machines[1].host_routes.blocked, []);
-    lab.command(0, |node, now| node.reject_route("b", net(OFFICE), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().reject_route("b", net(OFFICE), now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.machines[2].host_routes.blocked, []);
 }
@@ -642,7 +649,7 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
         node.peering_mut()
             .handle_port_mapping(vec![inside, outside], now);
     });
-    let advertised = &lab.machines[1].node.peering.reachability().advertised;
+    let advertised = lab.machines[1].node.components().peering.candidates();
     assert!(advertised.contains(&outside) && !advertised.contains(&inside));
 }
 
@@ -650,9 +657,11 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
 fn unroutable_prefixes_cannot_be_approved() {
     let mut lab = Lab::with(&["b"]);
     let mut asked = |at: usize, prefix: &str| {
-        lab.command(at, |node, now| node.approve_route("b", net(prefix), now))
-            .map(drop)
-            .unwrap_err()
+        lab.command(at, |node, now| {
+            node.naming_mut().approve_route("b", net(prefix), now)
+        })
+        .map(drop)
+        .unwrap_err()
     };
     for prefix in [
         "0.0.0.0/0",
@@ -672,7 +681,9 @@ fn unroutable_prefixes_cannot_be_approved() {
     }
     assert_eq!(asked(1, OFFICE), CommandError::NotAdmin);
     let none = lab
-        .command(0, |node, now| node.reject_route("b", net(OFFICE), now))
+        .command(0, |node, now| {
+            node.naming_mut().reject_route("b", net(OFFICE), now)
+        })
         .unwrap_err();
     assert_eq!(
         none,
@@ -686,13 +697,17 @@ fn route_approvals_stop_at_their_limit() {
     let names: Vec<_> = (0..8)
         .map(|n| format!("service-{n}").parse().unwrap())
         .collect();
-    lab.command(0, |node, now| node.delegate("b", names, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().delegate("b", names, now)
+    })
+    .unwrap();
     for router in ["a", "b"] {
         let mut routed = 0;
         let refused = loop {
             let prefix = net(&format!("fd00:{routed}::/64"));
-            match lab.command(0, |node, now| node.approve_route(router, prefix, now)) {
+            match lab.command(0, |node, now| {
+                node.naming_mut().approve_route(router, prefix, now)
+            }) {
                 Ok(_) => routed += 1,
                 Err(error) => break error,
             }
@@ -721,7 +736,7 @@ fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
     lab.run(SECOND);
     assert!(came_by(&mut lab, 3).is_some());
     for router in ["b", "c"] {
-        lab.command(0, |node, now| node.revoke(router, now))
+        lab.command(0, |node, now| node.membership_mut().revoke(router, now))
             .unwrap();
         lab.run(SECOND);
     }
@@ -732,7 +747,8 @@ fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
 #[test]
 fn mesh_routes_are_restored_after_a_restart_with_a_stored_revocation() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(SECOND * 10);
     lab.machines[1].host_routes = naming::HostRoutes::default();
     lab.restart(1);

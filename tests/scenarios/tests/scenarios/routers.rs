@@ -1,7 +1,7 @@
 //! The choice among the routers of a subnet, and of the subnets around it.
 
-use crate::tests::exit::{came_by, is_answered};
-use crate::tests::lab::Lab;
+use crate::exit::{came_by, is_answered};
+use crate::lab::Lab;
 use component::CommandError;
 use ipnet::IpNet;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn with_routers(prefixes: [&str; 2]) -> Lab {
     for (at, prefix) in (1..).zip(prefixes) {
         advertise(&mut lab, at, &[prefix]);
         lab.command(0, |node, now| {
-            node.approve_route(NAMES[at], net(prefix), now)
+            node.naming_mut().approve_route(NAMES[at], net(prefix), now)
         })
         .unwrap();
     }
@@ -76,8 +76,10 @@ fn a_wider_router_carries_a_subnet_only_if_an_admin_has_approved_it_for_that_sub
 
     advertise(&mut lab, 1, &[WIDE, NARROW]);
     assert!(never_reaches_wider(&mut lab), "no admin has paired them");
-    lab.command(0, |node, now| node.approve_route("b", net(NARROW), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.naming_mut().approve_route("b", net(NARROW), now)
+    })
+    .unwrap();
     assert!(moves_to(&mut lab, 1) && is_answered(&mut lab, 1, 3, HOST));
 }
 

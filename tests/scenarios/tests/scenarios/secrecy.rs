@@ -1,10 +1,10 @@
 //! Post-quantum secrecy: sessions get an ML-KEM secret without packet loss, despite lost messages,
 //! restarts and older peers.
 
-use crate::DropReason;
-use crate::tests::handshake::is_initiation;
-use crate::tests::lab::{Flight, Lab};
-use overlay::Evidence;
+use crate::handshake::is_initiation;
+use crate::lab::{Flight, Lab};
+use node::DropReason;
+use overlay::fixture;
 use overlay::limits::{KEM_ATTEMPTS_MAX, KEM_OVERDUE, REKEY_AFTER};
 use problem::Problem;
 use std::time::Duration;
@@ -172,13 +172,9 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
         lab.run(SECOND);
 
         let (node, now) = (lab.id(original), lab.now);
-        let peer = lab.machines[at].node.transport.peers.get_mut(&node);
         let run_of_clone = 7;
-        let evidence = Evidence {
-            has_session: false,
-            lacks_secret: false,
-        };
-        peer.unwrap().runs.judge(run_of_clone, evidence, now);
+        fixture::peer(lab.machines[at].node.components_mut().peering, &node)
+            .see_run(run_of_clone, now);
 
         lab.lose = Box::new(|_| false);
         lost_in(&mut lab, 3 * KEM_OVERDUE);
@@ -218,8 +214,7 @@ fn a_refused_rekey_keeps_the_secret() {
     // A clone has sent later timestamps, so the next initiation of each machine is stale.
     for (at, other) in [(0, 1), (1, 0)] {
         let node = lab.id(other);
-        let peers = &mut lab.machines[at].node.transport.peers;
-        peers.get_mut(&node).unwrap().highest_timestamp += 1 << 40;
+        fixture::peer(lab.machines[at].node.components_mut().peering, &node).advance_timestamp();
     }
     let key_exchanges = |lab: &Lab| lab.sent.iter().filter(|it| is_ciphertext(it)).count();
     let before = key_exchanges(&lab);
@@ -245,8 +240,7 @@ fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
 
         lab.lose = Box::new(|_| false);
         let (node, now) = (lab.id(at), lab.now);
-        let peers = &mut lab.machines[restarted].node.transport.peers;
-        peers.get_mut(&node).unwrap().retry_now(now);
+        fixture::peer(lab.machines[restarted].node.components_mut().peering, &node).retry_now(now);
         lab.command(restarted, |_, _| ());
 
         let dropped = lab.drops(at, DropReason::NoSession);
@@ -319,11 +313,7 @@ fn simultaneous_key_exchanges_agree_on_one_secret() {
         for (at, other) in [(1, 2), (2, 1)] {
             let other = lab.id(other);
             lab.command(at, |node, now| {
-                node.transport
-                    .peers
-                    .get_mut(&other)
-                    .unwrap()
-                    .start_handshake(now)
+                fixture::peer(node.components_mut().peering, &other).start_handshake(now)
             });
         }
         lab.run(SECOND);
@@ -336,7 +326,7 @@ fn sessions_stay_post_quantum_across_epochs() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.run(SECOND);
     for revoked in ["c", "d"] {
-        lab.command(0, |node, now| node.revoke(revoked, now))
+        lab.command(0, |node, now| node.membership_mut().revoke(revoked, now))
             .unwrap();
         assert_eq!(lost_in(&mut lab, REKEY_AFTER + 2 * SECOND), 0);
         assert!(is_secret(&lab, 0, 1), "after {revoked}");

@@ -1,10 +1,11 @@
 //! Services: published, claimed, renewed, withdrawn, and seen by others.
 
-use crate::tests::lab::{Lab, any_member};
+use crate::lab::{Lab, any_member};
 use component::Event;
 use component::state::StateFile;
 use membership::InviteRequest;
 use naming::{NameStatus, PublishError, PublishedService};
+use node::fixture::Internals;
 use std::time::Duration;
 use wire::record::{LabelError, key_of_service};
 use wire::service::{HealthCheck, Protocol, Sharing};
@@ -305,8 +306,10 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
             .events
             .contains(&Event::NameWon(name("web")))
     );
-    lab.command(0, |node, now| node.delegate("b", vec![name("db")], now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().delegate("b", vec![name("db")], now)
+    })
+    .unwrap();
     lab.run(SECOND);
     let service = PublishedService {
         name: name("db"),
@@ -451,6 +454,7 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     let is_held = |lab: &Lab| {
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)
@@ -514,17 +518,19 @@ fn a_revoked_owner_loses_its_names_at_once() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     assert!([0, 2].into_iter().all(|at| seen(&lab, at).is_none()));
     let node = &lab.machines[0].node;
     assert!(!node.naming().zone().nodes.contains_key(&name("b")));
     assert!(
-        node.naming.services().is_empty(),
+        node.components().naming.services().is_empty(),
         "no service of the revoked node must remain"
     );
     assert!(
-        node.directory
+        node.components()
+            .directory
             .registry()
             .iter()
             .all(|record| !record.body().kind.can_be_withdrawn())
@@ -543,6 +549,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     let key = key_of_service(lab.id(1), &name("web"), None);
     let old = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .get(&key)
@@ -577,6 +584,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     assert!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)
@@ -593,6 +601,7 @@ fn withdrawals_survive_a_restart() {
     let key = key_of_service(lab.id(1), &name("web"), None);
     let old = lab.machines[0]
         .node
+        .components()
         .directory
         .registry()
         .get(&key)
@@ -610,6 +619,7 @@ fn withdrawals_survive_a_restart() {
     assert!(
         lab.machines[0]
             .node
+            .components()
             .directory
             .registry()
             .get(&key)

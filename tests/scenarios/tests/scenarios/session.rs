@@ -1,10 +1,11 @@
 //! Sessions in use: confirmation, rekeys, ends, paths.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab, packet};
+use crate::lab::{Flight, Lab, packet};
 use component::Event;
 use fastpath::{Outbound, Port, SegmentBatches, outbound};
 use nat::{Remote, SocketId};
+use node::DropReason;
+use overlay::fixture;
 use overlay::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY};
 use std::time::Duration;
 use wire::offload::Offload;
@@ -65,8 +66,13 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
 
         lab.arrive(&first);
 
-        let peer = lab.machines[0].node.transport.peers.get(&lab.id(1));
-        assert_eq!(peer.unwrap().paths.primary(), Some(lab.machines[1].remote));
+        let peer = lab.machines[0]
+            .node
+            .components()
+            .peering
+            .peers()
+            .get(&lab.id(1));
+        assert_eq!(peer.unwrap().primary(), Some(lab.machines[1].remote));
     }
 }
 
@@ -310,7 +316,7 @@ fn changed_settings_apply_without_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let is_hop = |lab: &Lab, seen_by: usize| {
         let own = lab.view(0).own.node;
-        let mesh = lab.machines[seen_by].node.status().mesh();
+        let mesh = lab.machines[seen_by].node.peering().mesh();
         mesh.nodes
             .iter()
             .find(|node| node.node == own)
@@ -347,10 +353,10 @@ fn shaped_packets_have_a_destination_just_after_a_change_of_the_path() {
     lab.run(SECOND);
     let other = lab.id(1);
     lab.command(0, |node, now| {
-        let peer = node.transport.peers.get_mut(&other).unwrap();
-        let position = peer.position;
-        peer.shaping.paths = vec![peer.paths.primary().unwrap()];
-        peer.paths
+        let position = node.components().peering.peers()[&other].position();
+        fixture::peer(node.components_mut().peering, &other).shape();
+        fixture::peer(node.components_mut().peering, &other)
+            .paths()
             .handle_handshake(Remote::udp("198.51.100.9:7000".parse().unwrap()), now);
         let tables = node.snapshot();
         let row = tables.peer(position).unwrap();

@@ -2,9 +2,9 @@
 
 mod holds;
 
-use crate::tests::authority::revocation;
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::{heal, isolate, reaches};
+use crate::authority::revocation;
+use crate::lab::{Lab, any_member};
+use crate::policy::{heal, isolate, reaches};
 use component::CommandError;
 use ledger::{Decision, Item};
 use membership::Dismissal;
@@ -35,7 +35,7 @@ fn admit(lab: &mut Lab, admin: usize, name: &str) -> usize {
 /// The founder demotes `b`, and no other machine learns of it yet.
 fn demote_unnoticed(lab: &mut Lab) {
     isolate(lab, FOUNDER);
-    lab.command(FOUNDER, |node, now| node.demote("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().demote("b", now))
         .unwrap();
 }
 
@@ -56,8 +56,10 @@ fn with_a_void_revocation() -> (Lab, usize) {
     let mut lab = Lab::with_two_admins();
     let stolen = admit(&mut lab, FOUNDER, "stolen");
     demote_unnoticed(&mut lab);
-    lab.command(ADMIN, |node, now| node.revoke("stolen", now))
-        .unwrap();
+    lab.command(ADMIN, |node, now| {
+        node.membership_mut().revoke("stolen", now)
+    })
+    .unwrap();
     lab.run(SECOND);
 
     heal(&mut lab);
@@ -108,18 +110,22 @@ fn a_void_admission_waits_for_an_approval() {
     assert_eq!(lab.view(late).problems[0], Problem::AdmissionVoid { cause });
     assert_eq!(lab.view(MEMBER).problems, []);
 
-    let refused = lab.command(ADMIN, |node, now| node.approve("late", now));
+    let refused = lab.command(ADMIN, |node, now| {
+        node.membership_mut().approve("late", now)
+    });
     assert_eq!(refused, Err(CommandError::NotAdmin));
-    lab.command(FOUNDER, |node, now| node.approve("late", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().approve("late", now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, late, MEMBER) && reaches(&mut lab, FOUNDER, late));
     assert_no_problems(&lab);
 
     let (before, after) = lab.command(FOUNDER, |node, now| {
-        let before = node.ledger().len();
-        node.approve("late", now).unwrap();
-        (before, node.ledger().len())
+        let before = node.membership().ledger().len();
+        node.membership_mut().approve("late", now).unwrap();
+        (before, node.membership().ledger().len())
     });
     assert_eq!(after, before, "a second approval must sign nothing");
 }
@@ -127,8 +133,10 @@ fn a_void_admission_waits_for_an_approval() {
 #[test]
 fn revoking_a_machine_that_waits_ends_its_problem() {
     let (mut lab, late) = with_a_void_admission();
-    lab.command(FOUNDER, |node, now| node.revoke("late", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("late", now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.view(FOUNDER).problems, []);
     assert!(!reaches(&mut lab, late, MEMBER));
@@ -143,17 +151,23 @@ fn the_root_key_lets_a_void_entry_count() {
     else {
         panic!("the problem must name the entry");
     };
-    let refused = lab.command(MEMBER, |node, now| node.approve_entry(&entry, now));
+    let refused = lab.command(MEMBER, |node, now| {
+        node.membership_mut().approve_entry(&entry, now)
+    });
     assert_eq!(refused, Err(CommandError::NotRoot));
 
     // The invite counts too.
-    let count = lab.command(FOUNDER, |node, now| node.approve_entry(&entry, now));
+    let count = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().approve_entry(&entry, now)
+    });
     assert_eq!(count, Ok(2));
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, late, MEMBER) && !lab.view(ADMIN).own.roles.admin);
     assert_no_problems(&lab);
 
-    let again = lab.command(FOUNDER, |node, now| node.approve_entry(&entry, now));
+    let again = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().approve_entry(&entry, now)
+    });
     assert_eq!(again, Err(CommandError::NoSuchEntry(entry)));
 }
 
@@ -161,12 +175,14 @@ fn the_root_key_lets_a_void_entry_count() {
 fn an_approval_lifts_a_revocation() {
     let mut lab = Lab::with(&["b", "c"]);
     let before = lab.view(2).own;
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(30 * SECOND);
     lab.restart(2);
     assert!(lab.view(2).is_revoked);
 
-    lab.command(0, |node, now| node.approve("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().approve("c", now))
+        .unwrap();
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, 2, 1) && reaches(&mut lab, 1, 2));
     assert_eq!((lab.view(2).own, lab.view(2).epoch), (before, 2));
@@ -189,8 +205,10 @@ fn an_approval_reaches_a_machine_that_knows_its_revocation_but_not_its_admission
     assert!(lab.view(late).is_revoked);
     assert!(lab.ledger(late).machine_of(&lab.id(late)).is_none());
 
-    lab.command(FOUNDER, |node, now| node.approve("late", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().approve("late", now)
+    })
+    .unwrap();
     heal(&mut lab);
 
     assert!(reaches(&mut lab, late, MEMBER) && reaches(&mut lab, MEMBER, late));
@@ -203,7 +221,8 @@ fn the_loser_of_a_name_keeps_a_derived_one_after_an_approval() {
     isolate(&mut lab, ADMIN);
     for (admin, machine) in [(FOUNDER, "c"), (ADMIN, "d")] {
         lab.command(admin, |node, now| {
-            node.rename(Some(machine), name("web"), now)
+            node.membership_mut()
+                .rename(Some(machine), name("web"), now)
         })
         .unwrap();
         lab.run(SECOND);
@@ -223,8 +242,10 @@ fn the_loser_of_a_name_keeps_a_derived_one_after_an_approval() {
         );
     }
 
-    lab.command(ADMIN, |node, now| node.approve(&derived, now))
-        .unwrap();
+    lab.command(ADMIN, |node, now| {
+        node.membership_mut().approve(&derived, now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(
         [MEMBER, d].map(|at| lab.view(at).own.name),
@@ -276,7 +297,7 @@ fn tags_of_two_admins_merge_and_an_overruled_one_is_reported() {
 fn status_names_ten_void_decisions_with_the_removals_first() {
     let mut lab = Lab::with_two_admins();
     let mut backup = lab.ledger(ADMIN);
-    lab.command(FOUNDER, |node, now| node.demote("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().demote("b", now))
         .unwrap();
     lab.run(SECOND);
 
@@ -296,7 +317,7 @@ fn status_names_ten_void_decisions_with_the_removals_first() {
     );
     assert_eq!(problems[10..], [Problem::MoreDecisionsVoid { count: 3 }]);
 
-    lab.command(FOUNDER, |node, now| node.dismiss(&[], now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().dismiss(&[], now))
         .unwrap();
     lab.run(5 * SECOND);
     assert_no_problems(&lab);
@@ -307,17 +328,17 @@ fn a_newcomer_reports_the_missing_ledger_until_it_has_caught_up() {
     let mut lab = Lab::with(&["b"]);
     let c = lab.enrol("c");
     assert_eq!(lab.view(c).problems[0], Problem::LedgerMissing);
-    assert!(!lab.machines[c].node.is_caught_up());
+    assert!(!lab.machines[c].node.membership().is_caught_up());
 
     lab.run(SECOND);
-    assert!(lab.machines[c].node.is_caught_up() && reaches(&mut lab, 1, c));
+    assert!(lab.machines[c].node.membership().is_caught_up() && reaches(&mut lab, 1, c));
     assert_no_problems(&lab);
 }
 
 #[test]
 fn a_void_admission_does_not_shield_a_member_from_its_revocation() {
     let mut lab = Lab::with_two_admins();
-    lab.command(FOUNDER, |node, now| node.demote("b", now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().demote("b", now))
         .unwrap();
     lab.run(SECOND);
     let decoy = ledger::Admission {
@@ -335,7 +356,7 @@ fn a_void_admission_does_not_shield_a_member_from_its_revocation() {
     lab.run(SECOND);
 
     let id = lab.id(ADMIN).to_string();
-    lab.command(FOUNDER, |node, now| node.revoke(&id, now))
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke(&id, now))
         .unwrap();
     lab.run(SECOND);
     assert!(!reaches(&mut lab, ADMIN, MEMBER));
@@ -353,7 +374,7 @@ fn a_revocation_that_misses_new_keys_is_reported() {
     let successor = lab.apply(&invite, "c");
     lab.run(SECOND);
     lab.move_in(successor);
-    lab.command(ADMIN, |node, now| node.revoke("c", now))
+    lab.command(ADMIN, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     heal(&mut lab);
 
@@ -369,15 +390,19 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
     let mut lab = Lab::with(&["laptop"]);
     let laptop = 1;
     let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
     lab.run(5 * SECOND);
     isolate(&mut lab, laptop);
     let nas = admit(&mut lab, FOUNDER, "nas");
     lab.machines[FOUNDER].is_up = false;
-    lab.command(laptop, |node, now| node.recover(&keys, now))
-        .unwrap();
-    lab.command(laptop, |node, now| node.revoke("a", now))
+    lab.command(laptop, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
+    lab.command(laptop, |node, now| node.membership_mut().revoke("a", now))
         .unwrap();
     heal(&mut lab);
 
@@ -386,8 +411,10 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
         matches!(&problems[..], [Problem::MachinesWait { machines, .. }] if machines == &["nas"]),
         "{problems:?}"
     );
-    lab.command(laptop, |node, now| node.approve("nas", now))
-        .unwrap();
+    lab.command(laptop, |node, now| {
+        node.membership_mut().approve("nas", now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, laptop, nas) && reaches(&mut lab, nas, laptop));
 }

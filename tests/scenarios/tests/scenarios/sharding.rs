@@ -1,7 +1,8 @@
 //! More services than a node may hold: each holds a shard, and queries others for the rest.
 
-use crate::tests::lab::Lab;
+use crate::lab::Lab;
 use naming::{NameStatus, PublishedService};
+use node::fixture::Internals;
 use problem::{Limit, Problem};
 use registry::zone::Zone;
 use std::sync::Arc;
@@ -104,7 +105,7 @@ fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
 fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
     for (at, machine) in lab.machines.iter().enumerate() {
-        let held = machine.node.status().held();
+        let held = machine.node.directory().held();
         assert!(
             held.sharded <= MAX && held.shards >= 2 && held.is_complete,
             "{held:?}"
@@ -185,7 +186,7 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
         NameStatus::Taken(lab.id(5))
     );
     let claims = |lab: &Lab, at: usize| {
-        let registry = lab.machines[at].node.directory.registry();
+        let registry = lab.machines[at].node.components().directory.registry();
         registry
             .of_kind(Kind::Claim)
             .filter(|record| record.body().name == taken.as_str())
@@ -222,7 +223,7 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
     for at in [1, 4, 7] {
         lab.restart(at);
         lab.run(20 * SECOND);
-        let held = lab.machines[at].node.status().held();
+        let held = lab.machines[at].node.directory().held();
         assert!(held.sharded <= MAX && held.shards >= 2, "{held:?}");
         for of in 0..MACHINES {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
@@ -234,9 +235,22 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
 #[test]
 fn a_shard_recovers_after_all_its_replicas_restart() {
     let mut lab = crowded();
-    let shard = lab.machines[0].node.directory.registry().shard();
-    let (like, unlike): (Vec<usize>, Vec<usize>) = (0..MACHINES)
-        .partition(|at| shard.covers(lab.machines[*at].node.directory.registry().position()));
+    let shard = lab.machines[0]
+        .node
+        .components()
+        .directory
+        .registry()
+        .shard();
+    let (like, unlike): (Vec<usize>, Vec<usize>) = (0..MACHINES).partition(|at| {
+        shard.covers(
+            lab.machines[*at]
+                .node
+                .components()
+                .directory
+                .registry()
+                .position(),
+        )
+    });
     assert!(!unlike.is_empty(), "some nodes must hold other shards");
     like.iter().for_each(|at| lab.machines[*at].is_up = false);
     lab.run(30 * SECOND);
@@ -284,7 +298,7 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     // Tombstones live an hour, and are remembered for another.
     lab.run(3 * 3600 * SECOND);
     for (at, machine) in lab.machines.iter().enumerate() {
-        let held = machine.node.status().held();
+        let held = machine.node.directory().held();
         let zone = machine.node.naming().zone();
         assert_eq!(
             (held.shards, held.is_complete, zone.services.len()),
@@ -345,7 +359,12 @@ fn a_machine_is_told_before_it_holds_more_services_than_others_can_share() {
     }
     assert!(is_warned(&lab));
     assert_eq!(
-        lab.machines[0].node.directory.registry().in_shard(),
+        lab.machines[0]
+            .node
+            .components()
+            .directory
+            .registry()
+            .in_shard(),
         MAX * 9 / 10
     );
 }

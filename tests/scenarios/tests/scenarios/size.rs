@@ -15,15 +15,16 @@ use wire::icmp::Unreachable;
 use wire::ledger::LedgerMessage;
 use wire::{Candidate, NodeId, Shard, ShardKey};
 
-use crate::tests::app_records;
-use crate::tests::handshake::is_initiation;
-use crate::tests::lab::{Flight, Lab, any_member, packet};
-use crate::tests::policy::{only, publish, publish_file};
+use crate::app_records;
+use crate::handshake::is_initiation;
+use crate::lab::{Flight, Lab, any_member, packet};
+use crate::policy::{only, publish, publish_file};
 use component::state::StateFile;
 use component::{Event, PeerState};
 use fastpath::{DropReason, Outbound};
 use membership::limits::EVICTION_DELAY_MAX;
 use membership::log::Log;
+use node::fixture::Internals;
 use overlay::limits::{CONNECTIONS_INTERVAL, IDLE_PEERS_MAX, USED_SESSION_LIFE};
 use wire::enrolment::Contact;
 
@@ -75,7 +76,7 @@ fn add_absent_members(lab: &mut Lab, count: u32) {
 }
 
 fn peer_count(lab: &Lab, at: usize) -> usize {
-    lab.machines[at].node.transport.peers.len()
+    lab.machines[at].node.components().peering.peers().len()
 }
 
 fn send_to(lab: &mut Lab, from: usize, destination: impl Into<IpAddr>) {
@@ -115,7 +116,7 @@ fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
     lab.send(0, c, b"from the admin");
     lab.send(1, c, b"from a member");
     lab.run(SECOND);
-    assert!(lab.machines[c].node.members().lacks_ledger());
+    assert!(lab.machines[c].node.membership().members().lacks_ledger());
     assert_eq!(lab.received(0), [b"to the admin"]);
     assert_eq!(lab.received(c), [b"from the admin"]);
 }
@@ -125,11 +126,14 @@ fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
 fn between_revocation_and_approval() -> (Lab, usize, usize) {
     let mut lab = Lab::in_range("10.7.0.0/16");
     let b = lab.enrol("b");
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     add_absent_members(&mut lab, 1000);
-    lab.command(0, |node, now| node.approve("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().approve("b", now))
+        .unwrap();
     lab.run(60 * SECOND);
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.run(10 * SECOND);
 
     lab.latency = SECOND / 10;
@@ -140,7 +144,13 @@ fn between_revocation_and_approval() -> (Lab, usize, usize) {
     let c = lab.move_in(applicant);
 
     lab.run(SECOND);
-    assert!(lab.machines[c].node.members().is_removed(&lab.id(b)));
+    assert!(
+        lab.machines[c]
+            .node
+            .membership()
+            .members()
+            .is_removed(&lab.id(b))
+    );
     (lab, b, c)
 }
 
@@ -158,15 +168,15 @@ fn a_member_reads_past_the_undone_demotion_of_the_admitter_of_its_only_contact()
     let mut lab = Lab::in_range("10.7.0.0/16");
     let admin = lab.enrol("admin");
     let c = lab.enrol("c");
-    lab.command(0, |node, now| node.promote("admin", now))
+    lab.command(0, |node, now| node.membership_mut().promote("admin", now))
         .unwrap();
     lab.run(5 * SECOND);
     lab.machines[c].is_up = false;
 
-    lab.command(0, |node, now| node.demote("admin", now))
+    lab.command(0, |node, now| node.membership_mut().demote("admin", now))
         .unwrap();
     add_absent_members(&mut lab, 1000);
-    lab.command(0, |node, now| node.promote("admin", now))
+    lab.command(0, |node, now| node.membership_mut().promote("admin", now))
         .unwrap();
     lab.run(60 * SECOND);
     let invite = lab.invite(admin, &any_member());
@@ -191,7 +201,7 @@ fn a_revoked_peer_that_still_has_a_session_is_not_chosen_to_relay_enrolments() {
             node.with_membership(|it, context| it.relaying_members(context), now)
         })
     };
-    let peers = &lab.machines[c].node.transport.peers;
+    let peers = lab.machines[c].node.components().peering.peers();
     assert_eq!(peers.links().len(), 1);
     assert_eq!(relaying(&mut lab), []);
 
@@ -205,8 +215,9 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_
     let is_peer = |lab: &Lab| {
         lab.machines[c]
             .node
-            .transport
-            .peers
+            .components()
+            .peering
+            .peers()
             .contains_key(&lab.id(b))
     };
     let remote = lab.machines[b].remote;
@@ -224,7 +235,7 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_
         have: vec![],
     });
     lab.command(b, |node, _| {
-        node.transport.send(&newcomer, &whole_log, None)
+        node.components_mut().peering.send(&newcomer, &whole_log)
     });
     let sent = lab.sent.len();
     lab.run(SECOND);
@@ -285,8 +296,9 @@ fn forgotten_peer(lab: &mut Lab) -> (usize, Flight) {
     let is_peer = |lab: &Lab| {
         lab.machines[1]
             .node
-            .transport
-            .peers
+            .components()
+            .peering
+            .peers()
             .contains_key(&lab.id(c))
     };
     let has_forgotten = (0..3600).any(|_| {
@@ -325,7 +337,7 @@ fn a_node_remembers_a_limited_number_of_idle_peers() {
     learn_many_contacts(&mut lab);
 
     lab.run(2 * CONNECTIONS_INTERVAL);
-    let peers = lab.machines[1].node.transport.peers.values();
+    let peers = lab.machines[1].node.components().peering.peers().values();
     let idle = peers.filter(|peer| peer.is_idle(lab.now)).count();
     assert!(
         (IDLE_PEERS_MAX / 2..=IDLE_PEERS_MAX).contains(&idle),
@@ -441,12 +453,14 @@ fn the_timer_outdates_the_inventory_only_when_a_former_name_expires() {
     let mut lab = crowded("10.7.0.0/16", 30);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let name = "renamed".parse().unwrap();
-    lab.command(0, |node, now| node.rename(Some("off-1"), name, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("off-1"), name, now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
 
     let (unix_s, now) = (lab.unix_s(), lab.now);
-    let access = &mut lab.machines[0].node.access;
+    let access = lab.machines[0].node.components_mut().access;
     access.handle_timeout(unix_s + 60, now + FLOW_AGE_INTERVAL);
     assert!(!access.needs_inventory());
     access.handle_timeout(unix_s + FORMER_NAME_LIFE_S, now + 2 * FLOW_AGE_INTERVAL);
@@ -460,25 +474,27 @@ fn a_zone_outdates_the_inventory_only_if_a_service_in_a_rule_differs() {
     publish(&mut lab, 0, rule).unwrap();
 
     let node = &mut lab.machines[0].node;
-    let mut zone = Zone::clone(node.naming.zone());
-    node.access.handle_zone(&zone);
-    assert!(!node.access.needs_inventory());
+    let mut zone = Zone::clone(node.components().naming.zone());
+    node.components_mut().access.handle_zone(&zone);
+    assert!(!node.components().access.needs_inventory());
 
     zone.known = Shard::around(ShardKey::of_name("web"), 1).sibling();
-    node.access.handle_zone(&zone);
-    assert!(node.access.needs_inventory());
+    node.components_mut().access.handle_zone(&zone);
+    assert!(node.components().access.needs_inventory());
 }
 
 #[test]
 fn an_entry_is_described_without_the_entries_of_other_machines() {
     let mut lab = crowded("10.7.0.0/16", 100);
     let name = "renamed".parse().unwrap();
-    lab.command(0, |node, now| node.rename(Some("off-1"), name, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("off-1"), name, now)
+    })
+    .unwrap();
 
-    let members = lab.machines[0].node.members();
-    let entry = members.ledger.entries().next_back().unwrap().id();
-    assert!(members.ledger.background_of(&[entry]).count() < 10);
+    let members = lab.machines[0].node.membership().members();
+    let entry = members.ledger().entries().next_back().unwrap().id();
+    assert!(members.ledger().background_of(&[entry]).count() < 10);
     let description = Log::of_entries(members, &[entry]).describe(&entry);
     assert_eq!(description, Log::of(members).describe(&entry));
     assert!(description.1.contains("off-1"), "{description:?}");

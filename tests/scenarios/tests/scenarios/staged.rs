@@ -1,8 +1,8 @@
 //! Packets that wait for a session.
 
-use crate::DropReason;
-use crate::tests::lab::Lab;
+use crate::lab::Lab;
 use fastpath::Outbound;
+use node::DropReason;
 use overlay::limits::{REJECT_AFTER, STAGED_LIFE, STAGED_PACKETS_MAX, STAGED_PACKETS_TOTAL_MAX};
 use std::time::Duration;
 use wire::datagram::Datagram;
@@ -164,7 +164,8 @@ fn staged_packets_have_a_limit_across_all_peers() {
 fn staged_packets_are_refused_when_their_peer_is_revoked() {
     let mut lab = silent(&["b"]);
     lab.send(0, 1, b"waiting");
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     assert_eq!(lab.machines[0].unreachable.len(), 1);
     assert_eq!(lab.machines[0].unreachable[0].1, Unreachable::NoRoute);
 }

@@ -1,6 +1,6 @@
 //! A change of the ledger or of the records writes about its own size.
 
-use crate::tests::lab::Lab;
+use crate::lab::Lab;
 use component::state::StateFile;
 use directory::state::{decode_records, encode_records};
 use ledger::Ledger;
@@ -30,15 +30,17 @@ fn writes(lab: &Lab, at: usize, wanted: StateFile) -> Vec<(usize, usize)> {
 
 fn rename(lab: &mut Lab, name: &str) {
     let name = name.parse().unwrap();
-    lab.command(0, |node, now| node.rename(Some("b"), name, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("b"), name, now)
+    })
+    .unwrap();
     lab.run(2 * SECOND);
 }
 
 fn publish_endpoint(lab: &mut Lab, number: usize) {
     let endpoints = vec![format!("host{number}.example.org:7000").parse().unwrap()];
-    lab.command(1, |node, now| {
-        node.peering_mut().handle_endpoints(endpoints, now);
+    lab.command(1, |node, _| {
+        node.peering_mut().handle_endpoints(endpoints);
     });
     lab.run(5 * SECOND);
 }
@@ -51,7 +53,7 @@ fn assert_files_are_current(lab: &Lab, at: usize) {
     assert_eq!(restored.stored(), ledger.stored());
 
     let stored = decode_records(&machine.files[&StateFile::Records]).unwrap();
-    let held = machine.node.directory.registry().for_file();
+    let held = machine.node.components().directory.registry().for_file();
     assert!(stored.records.iter().eq(held));
 }
 
@@ -77,7 +79,12 @@ fn an_entry_is_appended_also_after_a_restart() {
 #[test]
 fn records_are_appended_until_most_are_dead() {
     let mut lab = lab();
-    let live = lab.machines[0].node.directory.registry().count_for_file();
+    let live = lab.machines[0]
+        .node
+        .components()
+        .directory
+        .registry()
+        .count_for_file();
     for number in 0..3 * live {
         publish_endpoint(&mut lab, number);
         assert_files_are_current(&lab, 0);
@@ -95,7 +102,8 @@ fn a_removed_record_leaves_the_file() {
     let mut lab = lab();
     let id = lab.id(1);
     publish_endpoint(&mut lab, 0);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(5 * SECOND);
 
     assert_files_are_current(&lab, 2);
@@ -124,7 +132,7 @@ fn files_are_replaced_after_a_failed_write_or_if_they_were_changed() {
 #[test]
 fn the_signatures_of_stored_records_are_not_verified_again() {
     let lab = lab();
-    let registry = lab.machines[0].node.directory.registry();
+    let registry = lab.machines[0].node.components().directory.registry();
     let record = registry.of_owner(Kind::Member, lab.id(1)).next().unwrap();
     let network = lab.ledger(0).scope().network();
     let chain = lab.machines[1].network().chain.encode();

@@ -1,8 +1,9 @@
 //! Streams: which are dialled, which are kept and which are closed.
 
-use crate::tests::lab::{Flight, Lab, any_member};
+use crate::lab::{Flight, Lab, any_member};
 use membership::limits::ENROLMENT_LIFE;
 use nat::Remote;
+use overlay::fixture;
 use overlay::limits::{STREAM_CHECK_INTERVAL, STREAM_PROOF_TIME, STREAM_RETRY, STREAM_RETRY_MAX};
 use overlay::{DialStreams, StreamAddress};
 use std::time::Duration;
@@ -26,11 +27,8 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
     open(&mut lab, 0, 1);
     open(&mut lab, 0, 2);
     lab.command(0, |node, _| {
-        node.transport
-            .peers
-            .get_mut(&b)
-            .unwrap()
-            .paths
+        fixture::peer(node.components_mut().peering, &b)
+            .paths()
             .handle_stream(Remote::Stream(2))
     });
     lab.run(STREAM_PROOF_TIME - SECOND);
@@ -48,9 +46,9 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
 #[test]
 fn a_dialled_stream_on_which_no_member_answers_is_closed() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| {
+    lab.command(0, |node, _| {
         node.peering_mut()
-            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
@@ -67,9 +65,9 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
 #[test]
 fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| {
+    lab.command(0, |node, _| {
         node.peering_mut()
-            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
     lab.machines[0].is_up = false;
@@ -150,9 +148,9 @@ fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
 #[test]
 fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer_is_connected() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.command(0, |node, now| {
+    lab.command(0, |node, _| {
         node.peering_mut()
-            .handle_endpoints(vec![Endpoint::Url(url("a.example"))], now)
+            .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
     lab.machines[1].streams = DialStreams::WhenAlone;
@@ -175,9 +173,10 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
         node.peering_mut()
             .handle_stream_opened(7, &remote, true, now)
     });
-    let is_offered = |to| {
-        lab.machines[1].node.transport.peers[&lab.id(to)]
-            .paths
+    let mut is_offered = |to| {
+        let to = lab.id(to);
+        fixture::peer(lab.machines[1].node.components_mut().peering, &to)
+            .paths()
             .uses(Remote::Stream(7))
     };
     assert!(is_offered(0) && !is_offered(2));
@@ -204,11 +203,11 @@ fn netcheck_lists_the_members_with_tls_on_port_443() {
     let mut members_after = |at, url: Option<StreamUrl>, port| {
         lab.command(at, |node, now| {
             node.peering_mut()
-                .handle_endpoints(url.into_iter().map(Endpoint::Url).collect(), now);
+                .handle_endpoints(url.into_iter().map(Endpoint::Url).collect());
             node.peering_mut().handle_stream_port(Some(port), now);
         });
         lab.run(60 * SECOND);
-        lab.command(0, |node, now| node.status().netcheck(now))
+        lab.command(0, |node, now| node.peering().netcheck(now))
             .web_members
             .len()
     };

@@ -1,7 +1,7 @@
 //! The printed root key repairs what a thief, or a second holder of that key, has done.
 
-use crate::tests::lab::Lab;
-use crate::tests::policy::{heal, isolate, reaches};
+use crate::lab::Lab;
+use crate::policy::{heal, isolate, reaches};
 use problem::{Problem, Warning};
 use std::time::Duration;
 use wire::RecoveryKey;
@@ -14,25 +14,35 @@ const NAS: usize = 2;
 #[test]
 fn the_printed_root_key_restores_the_machines_that_a_thief_has_revoked() {
     let mut lab = Lab::with(&["laptop", "nas"]);
-    crate::tests::discovery::carriers(&mut lab, crate::tests::discovery::LAN);
+    crate::discovery::carriers(&mut lab, crate::discovery::LAN);
     let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
-    lab.command(FOUNDER, |node, now| node.erase_root_key(now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.certificates_mut().erase_root_key(now)
+    })
+    .unwrap();
     for victim in ["nas", "laptop"] {
-        lab.command(FOUNDER, |node, now| node.revoke(victim, now))
-            .unwrap();
+        lab.command(FOUNDER, |node, now| {
+            node.membership_mut().revoke(victim, now)
+        })
+        .unwrap();
         lab.run(5 * SECOND);
     }
     lab.machines[FOUNDER].is_up = false;
 
-    lab.command(LAPTOP, |node, now| node.recover(&keys, now))
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
+    lab.command(LAPTOP, |node, now| node.membership_mut().revoke("a", now))
         .unwrap();
-    lab.command(LAPTOP, |node, now| node.revoke("a", now))
-        .unwrap();
-    lab.command(LAPTOP, |node, now| node.approve("nas", now))
-        .unwrap();
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().approve("nas", now)
+    })
+    .unwrap();
     lab.run(120 * SECOND);
     assert!(reaches(&mut lab, LAPTOP, NAS) && reaches(&mut lab, NAS, LAPTOP));
 }
@@ -41,18 +51,24 @@ fn the_printed_root_key_restores_the_machines_that_a_thief_has_revoked() {
 fn the_printed_root_key_restores_a_machine_that_was_revoked_while_it_was_off() {
     let mut lab = Lab::with(&["laptop", "nas"]);
     let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
     lab.run(5 * SECOND);
     isolate(&mut lab, LAPTOP);
-    lab.command(FOUNDER, |node, now| node.revoke("laptop", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("laptop", now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     lab.machines[FOUNDER].is_up = false;
 
-    lab.command(LAPTOP, |node, now| node.recover(&keys, now))
-        .unwrap();
-    lab.command(LAPTOP, |node, now| node.revoke("a", now))
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
+    lab.command(LAPTOP, |node, now| node.membership_mut().revoke("a", now))
         .unwrap();
     heal(&mut lab);
     assert!(reaches(&mut lab, LAPTOP, NAS) && reaches(&mut lab, NAS, LAPTOP));
@@ -62,10 +78,14 @@ fn the_printed_root_key_restores_a_machine_that_was_revoked_while_it_was_off() {
 fn with_two_holders() -> (Lab, Vec<RecoveryKey>) {
     let mut lab = Lab::with(&["laptop", "nas", "pi"]);
     let keys = lab
-        .command(FOUNDER, |node, now| node.recovery_keys(None, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
-    lab.command(LAPTOP, |node, now| node.recover(&keys, now))
-        .unwrap();
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     (lab, keys)
 }
@@ -74,8 +94,10 @@ fn with_two_holders() -> (Lab, Vec<RecoveryKey>) {
 fn members_report_that_no_admin_is_left_until_the_root_key_makes_one() {
     let (mut lab, keys) = with_two_holders();
     let mut at_laptop = lab.ledger(LAPTOP);
-    lab.command(FOUNDER, |node, now| node.revoke("laptop", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("laptop", now)
+    })
+    .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.view(NAS).problems, []);
 
@@ -85,7 +107,7 @@ fn members_report_that_no_admin_is_left_until_the_root_key_makes_one() {
     lab.run(10 * SECOND);
     assert_eq!(lab.view(NAS).problems, [Problem::NoAdmin]);
 
-    lab.command(NAS, |node, now| node.recover(&keys, now))
+    lab.command(NAS, |node, now| node.membership_mut().recover(&keys, now))
         .unwrap();
     assert_eq!(lab.view(NAS).problems, []);
 }
@@ -94,21 +116,27 @@ fn members_report_that_no_admin_is_left_until_the_root_key_makes_one() {
 fn an_admin_that_has_missed_its_revocation_returns_with_a_second_recovery() {
     let (mut lab, keys) = with_two_holders();
     isolate(&mut lab, LAPTOP);
-    lab.command(FOUNDER, |node, now| node.revoke("laptop", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("laptop", now)
+    })
+    .unwrap();
     lab.run(5 * SECOND);
     heal(&mut lab);
 
-    let warnings = |lab: &Lab| lab.machines[LAPTOP].node.recovery_warnings();
+    let warnings = |lab: &Lab| lab.machines[LAPTOP].node.peering().recovery_warnings();
     assert_eq!(warnings(&lab), [Warning::RevocationUnknown]);
-    lab.command(LAPTOP, |node, now| node.recover(&keys, now))
-        .unwrap();
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert_eq!(lab.view(LAPTOP).problems, [Problem::Revoked]);
 
     assert_eq!(warnings(&lab), []);
-    lab.command(LAPTOP, |node, now| node.recover(&keys, now))
-        .unwrap();
+    lab.command(LAPTOP, |node, now| {
+        node.membership_mut().recover(&keys, now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert!(reaches(&mut lab, LAPTOP, NAS) && reaches(&mut lab, NAS, LAPTOP));
 }

@@ -1,9 +1,9 @@
 //! A command whose entry cannot be stored changes nothing, and reaches no peer.
 
-use crate::Node;
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::policy::{document, only, publish, reaches};
+use crate::lab::{Lab, any_member};
+use crate::policy::{document, only, publish, reaches};
 use component::CommandError;
+use node::Node;
 use std::time::{Duration, Instant};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -11,13 +11,21 @@ const SECOND: Duration = Duration::from_secs(1);
 type Command = fn(&mut Node, Instant) -> Result<(), CommandError>;
 
 const COMMANDS: [Command; 7] = [
-    |node, now| node.revoke("c", now).map(drop),
-    |node, now| node.demote("b", now).map(drop),
-    |node, now| node.promote("c", now).map(drop),
-    |node, now| node.rename(None, "desk".parse().unwrap(), now).map(drop),
-    |node, now| node.assign("a", [10, 7, 0, 99].into(), now).map(drop),
-    |node, now| node.invite(&any_member(), now).map(drop),
-    |node, now| node.allow_provisional(false, now),
+    |node, now| node.membership_mut().revoke("c", now).map(drop),
+    |node, now| node.membership_mut().demote("b", now).map(drop),
+    |node, now| node.membership_mut().promote("c", now).map(drop),
+    |node, now| {
+        node.membership_mut()
+            .rename(None, "desk".parse().unwrap(), now)
+            .map(drop)
+    },
+    |node, now| {
+        node.membership_mut()
+            .assign("a", [10, 7, 0, 99].into(), now)
+            .map(drop)
+    },
+    |node, now| node.membership_mut().invite(&any_member(), now).map(drop),
+    |node, now| node.access_mut().allow_provisional(false, now),
 ];
 
 #[test]
@@ -57,15 +65,18 @@ fn a_failed_write_takes_a_command_back() {
 #[test]
 fn the_root_key_is_neither_erased_nor_restored_without_its_entry() {
     let mut lab = Lab::with(&["b"]);
-    let keys = lab.command(0, |node, now| node.recovery_keys(None, now));
+    let keys = lab.command(0, |node, now| {
+        node.membership_mut().recovery_keys(None, now)
+    });
     let keys = keys.unwrap();
     lab.run(SECOND);
 
     for machine in &mut lab.machines {
         machine.disk = Some(false);
     }
-    lab.command(0, Node::erase_root_key).unwrap();
-    lab.command(1, |node, now| node.recover(&keys, now))
+    lab.command(0, |node, now| node.certificates_mut().erase_root_key(now))
+        .unwrap();
+    lab.command(1, |node, now| node.membership_mut().recover(&keys, now))
         .unwrap();
     for machine in &mut lab.machines {
         machine.disk = Some(true);
@@ -100,7 +111,8 @@ fn a_policy_that_cannot_be_stored_gives_way_to_the_previous_one() {
 fn a_revocation_applies_here_at_once_and_elsewhere_after_its_write() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.machines[0].disk = None;
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(5 * SECOND);
     assert!(!reaches(&mut lab, 2, 0) && reaches(&mut lab, 2, 1));
 

@@ -13,13 +13,13 @@ use wire::enrolment::EnrolmentRefusal;
 use wire::invite::InviteRole;
 use wire::{Invite, Name};
 
-use crate::commands::naming::whois::WhoIs;
-use crate::tests::guest::request;
-use crate::tests::lab::{Lab, any_member, packet};
-use crate::tests::service::{name, publish, seen, web};
-use crate::{UserCommands, UserView};
+use crate::guest::request;
+use crate::lab::{Lab, any_member, packet};
+use crate::service::{name, publish, seen, web};
 use component::{CommandError, Event};
 use membership::{InviteRequest, JoinError};
+use node::WhoIs;
+use node::{UserCommands, UserView};
 
 const SECOND: Duration = Duration::from_secs(1);
 const ADMIN: usize = 0;
@@ -96,8 +96,8 @@ impl Lab {
         self.administer(|users, now| users.assign("phone", Some(name("ana")), now))
             .unwrap();
 
-        let naming = self.machines[NAS].node.naming();
-        naming.select_guest("phone").unwrap().addresses()
+        let membership = self.machines[NAS].node.membership();
+        membership.select_guest("phone").unwrap().addresses()
     }
 
     /// How many of these source addresses the founder accepts from the server.
@@ -162,7 +162,7 @@ fn a_guest_does_not_inherit_the_user_of_its_host() {
     lab.run(3 * SECOND);
 
     let node = &lab.machines[NAS].node;
-    let pod = node.naming().select_guest("pod").unwrap();
+    let pod = node.membership().select_guest("pod").unwrap();
     let inventory = node.access().inventory();
     assert_eq!(
         inventory.machines[inventory.find("pod").unwrap()].owner,
@@ -238,7 +238,10 @@ fn a_suspended_machine_keeps_its_name_and_address_and_is_listed() {
 
     let invite = lab.invite(ADMIN, &any_member());
     let newcomer = lab.join_with(&invite, "laptop");
-    assert_ne!(*lab.machines[newcomer].node.name(), name("laptop"));
+    assert_ne!(
+        *lab.machines[newcomer].node.membership().name(),
+        name("laptop")
+    );
     assert_ne!(lab.mesh(newcomer)[0], address);
 
     let node = &lab.machines[NAS].node;
@@ -248,7 +251,7 @@ fn a_suspended_machine_keeps_its_name_and_address_and_is_listed() {
         (Some(name("ana")), true)
     );
     assert_eq!(
-        node.select("laptop"),
+        node.membership().select("laptop"),
         Err(CommandError::Suspended(name("laptop")))
     );
 }
@@ -258,7 +261,7 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
     let mut lab = office();
     let phone = lab.add_phone();
     let invite = lab.invite(ADMIN, &for_user("ana"));
-    let epoch = lab.machines[NAS].node.epoch();
+    let epoch = lab.machines[NAS].node.membership().epoch();
 
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
@@ -271,15 +274,17 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
     let refusal = JoinError::Refused(EnrolmentRefusal::Cancelled);
     assert_eq!(lab.refusal_with(&invite), refusal);
     assert!(lab.view(LAPTOP).is_revoked && !lab.reaches(DESK, NAS));
-    assert!(!lab.machines[NAS].node.naming().is_guest("phone"));
+    assert!(!lab.machines[NAS].node.membership().is_guest("phone"));
     assert!(phone.iter().all(|it| lab.reset_by(TOWER).contains(it)));
-    assert!(lab.machines[NAS].node.epoch() > epoch);
+    assert!(lab.machines[NAS].node.membership().epoch() > epoch);
     assert_eq!(lab.user(NAS, "ana").machines, []);
     assert_eq!(lab.problems(ADMIN), [""; 0]);
 
     // Lifting the revocation does not give the machine to the new user.
-    lab.command(ADMIN, |node, now| node.approve("laptop", now))
-        .unwrap();
+    lab.command(ADMIN, |node, now| {
+        node.membership_mut().approve("laptop", now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert!(!lab.reaches(LAPTOP, NAS));
     let (user, machines) = ("ana".to_owned(), vec!["laptop".to_owned()]);
@@ -301,12 +306,25 @@ fn a_provisional_member_belongs_to_the_user_of_its_invite() {
     lab.run(60 * SECOND);
 
     let tablet = lab.join_with(&invite, "tablet");
-    assert!(lab.machines[tablet].node.claims().roles.is_provisional);
+    assert!(
+        lab.machines[tablet]
+            .node
+            .membership()
+            .claims()
+            .roles
+            .is_provisional
+    );
     assert_eq!(lab.user_at(NAS, lab.mesh(tablet)[0]), Some(name("ana")));
 
     lab.restart(ADMIN);
     lab.run(60 * SECOND);
-    assert!(lab.machines[NAS].node.ledger().has_machine(&lab.id(tablet)));
+    assert!(
+        lab.machines[NAS]
+            .node
+            .membership()
+            .ledger()
+            .has_machine(&lab.id(tablet))
+    );
     assert_eq!(lab.user(NAS, "ana").machines.len(), 3);
 }
 
@@ -354,7 +372,7 @@ fn a_suspension_names_the_admin_that_it_cannot_block() {
     assert!(lab.reaches(boss, NAS));
     assert_eq!(lab.view(ADMIN).problems[0].code(), "admin-of-inactive-user");
 
-    lab.command(ADMIN, |node, now| node.demote("boss", now))
+    lab.command(ADMIN, |node, now| node.membership_mut().demote("boss", now))
         .unwrap();
     lab.run(SECOND);
     assert!(!lab.reaches(boss, NAS));
@@ -376,7 +394,7 @@ fn a_suspended_admin_can_only_take_access_away() {
     let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
     assert_eq!(lab.refusal_with(&earlier), refusal);
 
-    let ways_back: [fn(&mut crate::Node, std::time::Instant) -> Option<CommandError>; 5] = [
+    let ways_back: [fn(&mut node::Node, std::time::Instant) -> Option<CommandError>; 5] = [
         |node, now| node.users_mut().resume(&name("ana"), now).err(),
         |node, now| {
             node.users_mut()
@@ -389,14 +407,16 @@ fn a_suspended_admin_can_only_take_access_away() {
                 .assign("desk", Some(name("bob")), now)
                 .err()
         },
-        |node, now| node.invite(&any_member(), now).err(),
+        |node, now| node.membership_mut().invite(&any_member(), now).err(),
     ];
     for (number, way) in ways_back.into_iter().enumerate() {
         let blocked = CommandError::OwnerBlocked(name("ana"));
         assert_eq!(lab.command(boss, way), Some(blocked), "{number}");
     }
-    lab.command(boss, |node, now| node.revoke("laptop", now))
-        .unwrap();
+    lab.command(boss, |node, now| {
+        node.membership_mut().revoke("laptop", now)
+    })
+    .unwrap();
 
     lab.administer(|users, now| users.resume(&name("ana"), now))
         .unwrap();
@@ -425,10 +445,12 @@ fn a_machine_has_either_tags_or_a_user() {
 fn a_whole_id_selects_its_node_although_another_has_it_as_its_name() {
     let mut lab = office();
     let id = lab.id(LAPTOP).to_string();
-    lab.command(TOWER, |node, now| node.rename(None, name(&id), now))
-        .unwrap();
+    lab.command(TOWER, |node, now| {
+        node.membership_mut().rename(None, name(&id), now)
+    })
+    .unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(*lab.machines[TOWER].node.name(), name(&id));
+    assert_eq!(*lab.machines[TOWER].node.membership().name(), name(&id));
 
     lab.administer(|users, now| users.remove(&name("ana"), now))
         .unwrap();

@@ -1,11 +1,11 @@
 //! Messages from a node with a later version.
 
-use crate::DropReason;
-use crate::tests::lab::{Flight, Lab};
-use crate::tests::revision::range;
+use crate::lab::{Flight, Lab};
+use crate::revision::range;
 use ed25519_dalek::Signer;
 use fastpath::SlowInput;
 use keys::{Noise, Random};
+use node::DropReason;
 use std::time::Duration;
 use wire::Revisions;
 use wire::control::Message;
@@ -74,7 +74,7 @@ fn unknown_record_kinds_are_not_stored() {
         owner: lab.id(1),
         name: "x".to_owned(),
         sequence: 1,
-        not_before_s: crate::tests::lab::UNIX_S,
+        not_before_s: crate::lab::UNIX_S,
         ttl_s: 60,
         labels: std::collections::BTreeMap::new(),
         payload: vec![].into(),
@@ -234,7 +234,7 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
             suite: Suite::ChaCha20Poly1305,
             observed: None,
             chain: network.chain.encode_without_root().into(),
-            unix_s: crate::tests::lab::UNIX_S,
+            unix_s: crate::lab::UNIX_S,
             revisions: range(revisions.0, revisions.1),
         };
         let message = handshake.write(&wire::cbor::encode(&answer)).unwrap();

@@ -1,8 +1,8 @@
 //! The machine behind an address.
 
-use crate::commands::naming::whois::WhoIs;
-use crate::tests::guest::request;
-use crate::tests::lab::Lab;
+use crate::guest::request;
+use crate::lab::Lab;
+use node::WhoIs;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ impl Lab {
 fn every_machine_resolves_an_address_to_its_owner() {
     let mut lab = Lab::with(&["b", "c"]);
     let delegated = lab.command(0, |node, now| {
-        node.delegate("b", vec!["web".parse().unwrap()], now)
+        node.membership_mut()
+            .delegate("b", vec!["web".parse().unwrap()], now)
     });
     assert!(delegated.is_ok());
     // The guest's address becomes a prefix of its host, but does not identify the host.
@@ -66,7 +67,8 @@ fn whois_resolves_ipv4_mapped_addresses_but_not_foreign_or_revoked_ones() {
     ] {
         assert_eq!(lab.who_is(0, stranger.parse().unwrap()), None, "{stranger}");
     }
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SECOND);
     assert_eq!((lab.who_is(0, v4), lab.who_is(0, v6)), (None, None));
 }

@@ -56,13 +56,14 @@ impl Scenario {
         let Some(founder) = self.world.machines()[0].node() else {
             return;
         };
-        let offices = founder.ledger().verdict().offices.iter();
+        let offices = founder.membership().ledger().verdict().offices.iter();
         let resigned = offices.filter(|(_, office)| **office == Office::Resigned);
         let resigned: Vec<String> = resigned.map(|(node, _)| node.to_string()).collect();
-        let has_setbacks = founder.ledger().setbacks().next().is_some();
+        let has_setbacks = founder.membership().ledger().setbacks().next().is_some();
 
         for admin in resigned {
-            self.world.command(0, |node, now| node.revoke(&admin, now));
+            self.world
+                .command(0, |node, now| node.membership_mut().revoke(&admin, now));
         }
         if has_setbacks {
             self.world.dismiss(0);
@@ -141,8 +142,9 @@ impl Scenario {
 
         if self.random.per_mille(500) {
             let id = invite.id.to_string();
-            self.world
-                .command(other, |node, now| node.cancel_invite(&id, now));
+            self.world.command(other, |node, now| {
+                node.membership_mut().cancel_invite(&id, now)
+            });
         } else {
             let addresses = self.world.machines()[other].addresses.iter();
             invite.addresses = addresses.filter_map(|it| Candidate::new(*it)).collect();
@@ -170,8 +172,9 @@ impl Scenario {
         if !self.invites.is_empty() {
             let id = self.random.one_of(&self.invites).id.to_string();
             let admin = self.any_admin();
-            self.world
-                .command(admin, |node, now| node.cancel_invite(&id, now));
+            self.world.command(admin, |node, now| {
+                node.membership_mut().cancel_invite(&id, now)
+            });
         }
     }
 
@@ -179,7 +182,7 @@ impl Scenario {
         let address = IpAddr::V4(self.any_address());
         let (admin, machine) = (self.any_admin(), self.any_machine());
         self.decide(admin, machine, |node, id, now| {
-            node.assign(id, address, now)
+            node.membership_mut().assign(id, address, now)
         });
     }
 
@@ -187,7 +190,7 @@ impl Scenario {
         let name = self.any_name();
         let (admin, machine) = (self.any_admin(), self.any_machine());
         self.decide(admin, machine, |node, id, now| {
-            node.rename(Some(id), name, now)
+            node.membership_mut().rename(Some(id), name, now)
         });
     }
 
@@ -203,35 +206,44 @@ impl Scenario {
     fn revoke(&mut self) {
         let (admin, machine) = (self.any_admin(), self.any_machine());
         if machine != 0 {
-            self.decide(admin, machine, Node::revoke);
+            self.decide(admin, machine, |node, name, now| {
+                node.membership_mut().revoke(name, now)
+            });
         }
     }
 
     fn promote(&mut self) {
         let (holder, machine) = (self.any_holder_of_root_key(), self.any_machine());
-        self.decide(holder, machine, Node::promote);
+        self.decide(holder, machine, |node, name, now| {
+            node.membership_mut().promote(name, now)
+        });
     }
 
     fn demote(&mut self) {
         let (holder, admin) = (self.any_holder_of_root_key(), self.any_admin());
         if admin != 0 {
-            self.decide(holder, admin, Node::demote);
+            self.decide(holder, admin, |node, name, now| {
+                node.membership_mut().demote(name, now)
+            });
         }
     }
 
     fn approve(&mut self) {
         let (admin, machine) = (self.any_admin(), self.any_machine());
-        self.decide(admin, machine, Node::approve);
+        self.decide(admin, machine, |node, name, now| {
+            node.membership_mut().approve(name, now)
+        });
     }
 
     /// Lets a void entry of a former admin count.
     fn widen_cut(&mut self) {
         let holder = self.any_holder_of_root_key();
         let node = self.world.machines()[holder].node();
-        let setback = node.and_then(|node| node.ledger().setbacks().next().copied());
+        let setback = node.and_then(|node| node.membership().ledger().setbacks().next().copied());
         if let Some(entry) = setback.map(|setback| setback.entry.to_string()) {
-            self.world
-                .command(holder, |node, now| node.approve_entry(&entry, now));
+            self.world.command(holder, |node, now| {
+                node.membership_mut().approve_entry(&entry, now)
+            });
         }
     }
 
@@ -243,12 +255,12 @@ impl Scenario {
     /// Makes another machine a holder of the root key.
     fn recover_root_key(&mut self) {
         let machine = self.any_machine();
-        if let Some(Ok(keys)) = self
-            .world
-            .command(0, |node, now| node.recovery_keys(None, now))
-        {
-            self.world
-                .command(machine, |node, now| node.recover(&keys, now));
+        if let Some(Ok(keys)) = self.world.command(0, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        }) {
+            self.world.command(machine, |node, now| {
+                node.membership_mut().recover(&keys, now)
+            });
         }
     }
 
@@ -261,7 +273,7 @@ impl Scenario {
         if machine != 0
             && let Some(Ok(())) = self
                 .world
-                .command(machine, |node, now| node.leave(false, now))
+                .command(machine, |node, now| node.membership_mut().leave(false, now))
         {
             self.world.stop(machine);
             self.left.push(machine);

@@ -54,7 +54,7 @@ impl Scenario {
     fn any_former_admin(&mut self) -> Option<(Identity, Ledger)> {
         let witness = self.any_running(|_| true);
         let machines = self.world.machines();
-        let ledger = machines[witness].node()?.ledger();
+        let ledger = machines[witness].node()?.membership().ledger();
         let former = machines
             .iter()
             .filter(|it| ledger.is_former_admin(&it.id()));

@@ -42,7 +42,8 @@ pub(super) fn required(world: &World) -> Vec<usize> {
 /// Whether a machine runs, and does not know that it has left. Its departure may have reached no
 /// other node.
 fn is_running_member(machine: &Machine) -> bool {
-    let state = |node: &node::Node| Some(node.ledger().machine_of(&machine.id())?.state);
+    let state =
+        |node: &node::Node| Some(node.membership().ledger().machine_of(&machine.id())?.state);
     machine
         .node()
         .is_some_and(|node| state(node) != Some(MachineState::Left))
@@ -54,7 +55,7 @@ fn knows_only(world: &World, machine: &Machine, condition: impl Fn(&NodeId) -> b
     let Some(node) = machine.node() else {
         return false;
     };
-    let peers = node.status().view(world.now()).peers;
+    let peers = node.status(world.now()).peers;
     if peers.is_empty() {
         // Without the ledger, it lists not even the admin through which it has joined.
         let mut chains = world.enrolled.values().flatten();
@@ -126,7 +127,7 @@ pub fn apart(world: &World) -> Option<String> {
 
 /// Finds an invite that has admitted too many members without a person's approval.
 fn find_overused_invite(world: &World, members: &Beliefs) -> Option<String> {
-    let ledger = world.machines()[0].node()?.ledger();
+    let ledger = world.machines()[0].node()?.membership().ledger();
     let is_approved = |node: &NodeId| {
         let mut statements = ledger.history_of(node).filter_map(|it| it.statement);
         statements.any(|it| matches!(&it.decision, Decision::Admit(it) if it.is_approved))
@@ -146,7 +147,15 @@ fn find_overused_invite(world: &World, members: &Beliefs) -> Option<String> {
 
 /// Finds a member whose verdict differs from the founder's.
 fn find_other_verdict(world: &World, mut members: impl Iterator<Item = usize>) -> Option<String> {
-    let verdict = |machine: usize| Some(world.machines()[machine].node()?.ledger().verdict());
+    let verdict = |machine: usize| {
+        Some(
+            world.machines()[machine]
+                .node()?
+                .membership()
+                .ledger()
+                .verdict(),
+        )
+    };
     let other = members.find(|member| verdict(*member) != verdict(0))?;
     Some(format!("machine {other} has another verdict than 0"))
 }
@@ -193,7 +202,7 @@ fn find_epoch_mismatch(world: &World, views: &BTreeMap<usize, View>) -> Option<S
         .peers
         .iter()
         .filter(|peer| peer.state == PeerState::Revoked);
-    let ledger = world.machines()[0].node()?.ledger();
+    let ledger = world.machines()[0].node()?.membership().ledger();
     let revoked = revoked.filter(|peer| ledger.has_machine(&peer.node));
     let mut revoked = revoked.filter_map(|peer| world.machine_of(&peer.node));
     let of = |machine: usize| world.view(machine).map(|view| view.commitment);

@@ -61,7 +61,7 @@ impl Audit {
         node: &Node,
         now: Instant,
     ) -> Result<(), String> {
-        let ledger = node.ledger();
+        let ledger = node.membership().ledger();
         let run = self.runs.entry(machine).or_default();
         if run.incarnation != incarnation {
             *run = Run {
@@ -75,7 +75,7 @@ impl Audit {
         }
         run.entries = ledger.entries().map(|entry| entry.id()).collect();
 
-        let view = node.status().view(now);
+        let view = node.status(now);
         run.applied.extend(decisions::valid_removals(ledger));
         decisions::removals_stay(node, &view, &run.applied, now)?;
         decisions::setbacks_are_problems(ledger, &view)?;

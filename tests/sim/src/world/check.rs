@@ -54,10 +54,13 @@ impl World {
         let signer = |chain: &Chain| chain.admin().map(|admin| admin.node);
         let has_forgotten =
             signer(chain).map_or(!self.restored.is_empty(), |it| self.restored.contains(&it));
-        let uses = self
-            .machines
-            .iter()
-            .filter_map(|it| it.node()?.ledger().invites_with(&invite).next());
+        let uses = self.machines.iter().filter_map(|it| {
+            it.node()?
+                .membership()
+                .ledger()
+                .invites_with(&invite)
+                .next()
+        });
         let is_single = uses.take(1).all(|invite| invite.terms().uses == Some(1));
         let is_second = |earlier: &Chain| {
             let is_provisional = earlier.terms().is_some() || chain.terms().is_some();
@@ -103,9 +106,9 @@ impl World {
         let Some(node) = self.machines[machine].node() else {
             return;
         };
-        let own = node.claims();
+        let own = node.membership().claims();
         let own = [IpAddr::V4(own.ipv4.addr()), IpAddr::V6(own.ipv6())];
-        let peer = node.status().peer(&sender, self.now());
+        let peer = node.peering().peer(&sender, self.now());
         // The owner of an address may just have changed, but no machine accepts packets for an
         // address that is not its own.
         if !own.contains(&destination) {
@@ -186,11 +189,7 @@ impl World {
             return None;
         };
         let wake = self.machines[machine].wake.map(|at| at - self.start);
-        let seen = format!(
-            "{:?} {:p} {wake:?}",
-            up.node.status().view(self.now()),
-            up.tables
-        );
+        let seen = format!("{:?} {:p} {wake:?}", up.node.status(self.now()), up.tables);
         Some((seen, up.drops.counted().map(|(_, count)| count).sum()))
     }
 }

@@ -96,7 +96,7 @@ impl World {
                             {
                                 host.dht_contacts.clone_from(&state.contacts);
                             }
-                            up.node.peering_mut().handle_dht(event, now);
+                            up.node.handle_dht(event, now);
                         }
                     }
                     return None;

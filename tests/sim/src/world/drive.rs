@@ -120,7 +120,7 @@ impl World {
             }
             Outbound::Stage(position) => {
                 up.staged += 1;
-                up.node.peering_mut().handle_packet(position, packet, now);
+                up.node.handle_packet(position, packet, now);
             }
             Outbound::Broadcast => self.refuse(machine, &packet, "for a group"),
             Outbound::Deliver(_) => self.refuse(machine, &packet, "for another port"),

@@ -171,7 +171,7 @@ impl World {
         let unix_s = self.unix_s(machine);
         let now = self.now();
         if let Some(up) = self.machines[machine].up() {
-            up.node.clock_mut().handle_wall_clock(unix_s, now);
+            up.node.handle_wall_clock(unix_s, now);
             self.drive(machine);
         }
     }
@@ -210,8 +210,8 @@ impl World {
         let (unix_s, now) = (self.unix_s(machine), self.now());
         self.machines[machine].is_suspended = false;
         if let Some(up) = self.machines[machine].up() {
-            up.node.clock_mut().handle_wall_clock(unix_s, now);
-            up.node.peering_mut().handle_resume(now);
+            up.node.handle_wall_clock(unix_s, now);
+            up.node.handle_resume(now);
             self.drive(machine);
         }
     }
@@ -262,7 +262,7 @@ impl World {
     /// Dismisses all decisions that do not hold. A member only ends its own holds.
     pub fn dismiss(&mut self, machine: usize) {
         self.audit.handle_release(machine);
-        self.command(machine, |node, now| node.dismiss(&[], now));
+        self.command(machine, |node, now| node.membership_mut().dismiss(&[], now));
     }
 
     /// Creates an invite and saves it before returning it. Returns `None` if the machine is not an
@@ -270,11 +270,17 @@ impl World {
     pub fn invite(&mut self, machine: usize, request: &InviteRequest) -> Option<Invite> {
         self.machines[machine].up()?.node.take_unsaved();
         let invite = self
-            .command(machine, |node, now| node.invite(request, now))?
+            .command(machine, |node, now| {
+                node.membership_mut().invite(request, now)
+            })?
             .ok()?;
         let is_written = self.flush(machine, StateFile::Invites);
         if self.machines[machine].up()?.node.take_unsaved() || !is_written {
-            self.machines[machine].up()?.node.forget_invite(&invite.id);
+            self.machines[machine]
+                .up()?
+                .node
+                .membership_mut()
+                .forget_invite(&invite.id);
             self.drive(machine);
             return None;
         }
@@ -316,13 +322,13 @@ impl World {
     pub fn view(&self, machine: usize) -> Option<View> {
         self.machines[machine]
             .node()
-            .map(|node| node.status().view(self.now()))
+            .map(|node| node.status(self.now()))
     }
 
     /// A machine's mesh address.
     #[must_use]
     pub fn mesh_address(&self, machine: usize, family: Family) -> Option<IpAddr> {
-        let own = self.machines[machine].node()?.claims();
+        let own = self.machines[machine].node()?.membership().claims();
         Some(match family {
             Family::V4 => IpAddr::V4(own.ipv4.addr()),
             Family::V6 => IpAddr::V6(own.ipv6()),

@@ -143,7 +143,7 @@ impl World {
     pub fn held(&self, machine: usize) -> Option<HeldView> {
         self.machines[machine]
             .node()
-            .map(|node| node.status().held())
+            .map(|node| node.directory().held())
     }
 
     /// The status of a name that a machine publishes; `None` if the machine does not run.

@@ -89,7 +89,7 @@ fn overloaded_lighthouses_find_out_that_they_are_anchors() {
     RUNNING.for_each(|machine| world.start(machine));
     run(&mut world, 2 * MINUTE);
     for lighthouse in before {
-        let nodes = node(&world, lighthouse).status().mesh().nodes;
+        let nodes = node(&world, lighthouse).peering().mesh().nodes;
         let own = world.machines()[lighthouse].id();
         assert!(nodes.iter().any(|it| it.node == own && it.is_anchor));
     }

@@ -63,7 +63,7 @@ fn sessions_per_node_are_bounded_and_every_packet_arrives() {
         let is_anchor = world.machines()[machine]
             .node()
             .unwrap()
-            .status()
+            .peering()
             .netcheck(world.now())
             .is_anchor;
         assert_eq!(is_anchor, machine < OPEN);

@@ -191,7 +191,7 @@ fn machines_measure_mapping_lifetimes_with_a_reachable_neighbour() {
             let netcheck = world.machines()[*machine]
                 .node()
                 .unwrap()
-                .status()
+                .peering()
                 .netcheck(world.now());
             assert!(
                 netcheck.keepalive > Some(25 * SECOND),

@@ -15,7 +15,7 @@ const HEADERS: u64 = 28;
 
 pub(super) fn set_metered(world: &mut World, machine: usize, is_metered: bool) {
     world.command(machine, |node, now| {
-        node.peering_mut().handle_metered(is_metered, now);
+        node.handle_metered(is_metered, now);
         Ok(())
     });
 }

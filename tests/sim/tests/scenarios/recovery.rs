@@ -109,7 +109,7 @@ fn traffic_continues_when_a_machine_wakes() {
         send_in_vain(world, from, to, 10 * SECOND);
         world.network.heal();
         let resume = |node: &mut node::Node, now| {
-            node.peering_mut().handle_resume(now);
+            node.handle_resume(now);
             Ok(())
         };
         world.command(machine, resume).unwrap().unwrap();

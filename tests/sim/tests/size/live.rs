@@ -151,7 +151,7 @@ impl Company {
 
         let mut unaware = self.members.clone();
         let all_know = |world: &World| {
-            let state = |it: &Machine| Some(it.node()?.status().peer(&id, world.now())?.state);
+            let state = |it: &Machine| Some(it.node()?.peering().peer(&id, world.now())?.state);
             unaware.retain(|it| state(&world.machines()[*it]) != Some(PeerState::Revoked));
             unaware.is_empty()
         };
@@ -337,7 +337,7 @@ fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
         let distance = |other: &NodeId| -> [u8; 32] { from_fn(|at| own.0[at] ^ other.0[at]) };
         lighthouses.sort_by_key(distance);
         for nearest in &lighthouses[..ANCHORS_TARGET] {
-            let peer = node(leaf).status().peer(nearest, world.now());
+            let peer = node(leaf).peering().peer(nearest, world.now());
             let state = peer.map(|it| it.state);
             assert_eq!(state, Some(PeerState::Connected), "leaf {leaf}");
         }

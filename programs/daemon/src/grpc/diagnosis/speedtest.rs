@@ -65,8 +65,8 @@ pub(super) async fn start(
 
 /// The name and the first mesh address of a peer, and the way to it.
 fn target(driver: &Driver, selector: &str) -> Result<(String, IpAddr, Network), CommandError> {
-    let Selected { node, name } = driver.node.select(selector)?;
-    let peer = driver.node.status().peer(&node, clock::now());
+    let Selected { node, name } = driver.membership().select(selector)?;
+    let peer = driver.peering().peer(&node, clock::now());
     // Every node that can be selected, except this one, has a view.
     let address = peer
         .and_then(|peer| peer.addresses.first().copied())

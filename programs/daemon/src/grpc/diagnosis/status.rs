@@ -25,11 +25,11 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The status of this node and its peers, including revoked ones if `former_members` is set.
 pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> api::StatusReply {
     let now = clock::now();
-    let view = driver.node.status().view(now);
+    let view = driver.status(now);
     let own = &view.own;
     let report = driver.report();
     let shown = view.peers.iter().map(|peer| peer.node);
-    let presence = driver.node.presence().presence_of(shown, now);
+    let presence = driver.presence().presence_of(shown, now);
 
     let peers = view
         .peers
@@ -40,7 +40,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         allow_lan,
         is_exit,
         ..
-    } = exits(&driver.node, &report);
+    } = exits(driver, &report);
     let outside = driver.outside();
     let firewall = driver.firewall().map(|view| firewall(view, &outside));
     let problems = daemon.problems(driver, &view);
@@ -52,7 +52,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
     let reports = members.filter_map(|peer| {
         Some((
             peer.name.as_str(),
-            driver.node.presence().machine_report_of(peer.node)?,
+            driver.presence().machine_report_of(peer.node)?,
         ))
     });
 
@@ -65,9 +65,9 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             ipv4_range: own.ipv4.trunc().to_string(),
             ipv6_prefix: ipv6_prefix(&own.network).to_string(),
             epoch: view.epoch,
-            admission: admission_state(&driver.node),
-            is_broadcast_on: driver.node.broadcast().is_broadcast_on(),
-            takes_part_in_broadcast: driver.node.broadcast().takes_part_in_broadcast(),
+            admission: admission_state(driver),
+            is_broadcast_on: driver.access().is_broadcast_on(),
+            takes_part_in_broadcast: driver.access().takes_part_in_broadcast(),
         }),
         node: Some(api::Node {
             name: own.name.to_string(),
@@ -85,9 +85,8 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
             .map(|view| peer(view, &presence, &report.reachability))
             .collect(),
         omitted_members: u32::try_from(view.omitted_members).unwrap_or(u32::MAX),
-        suspended_machines: texts(driver.node.users().suspended_machines()),
+        suspended_machines: texts(driver.users().suspended_machines()),
         drops: driver
-            .node
             .drops()
             .counted()
             .map(|(reason, count)| (reason.to_owned(), count))

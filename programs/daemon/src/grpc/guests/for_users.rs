@@ -28,7 +28,7 @@ impl ControlThread {
         &self,
         claim: Option<Claim>,
     ) -> Result<Option<Claim>, Status> {
-        let needs_admin = self.run(|driver| Ok(driver.node.users().needs_admin()));
+        let needs_admin = self.run(|driver| Ok(driver.membership().needs_admin()));
         let needs_admin = needs_admin.await?;
         let Some((user, guest)) = claim.clone().filter(|_| needs_admin) else {
             return Ok(claim);
@@ -43,8 +43,8 @@ impl ControlThread {
     /// Gets the consent of a guest's host, which may be this machine.
     async fn consent(&self, user: Name, guest: GuestId) -> Result<Consent, Status> {
         let own = self.run(move |driver| {
-            let is_host = guest.host == driver.node.claims().node;
-            let consent = is_host.then(|| driver.node.users().consent(&user, guest.key));
+            let is_host = guest.host == driver.membership().claims().node;
+            let consent = is_host.then(|| driver.users().consent(&user, guest.key));
             consent.transpose().map_err(status)
         });
         if let Some(consent) = own.await? {
@@ -76,7 +76,7 @@ impl ControlThread {
 
         let until = clock::now() + ADDRESS_TIMEOUT;
         while clock::now() < until {
-            let guest = self.run(move |driver| Ok(driver.node.users().guest(id)));
+            let guest = self.run(move |driver| Ok(driver.users().guest(id)));
             if let Some(guest) = guest.await?.filter(|guest| guest.v4.is_some()) {
                 let reply = self.run(move |driver| {
                     Ok(added(driver, guest, &hosting, endpoint, is_full_tunnel))
@@ -104,7 +104,7 @@ fn added(
     let endpoints = hosting.endpoints.iter();
     let endpoints = endpoints.filter_map(|it| it.parse::<HostPort>().ok());
 
-    let zone = driver.node.naming().zone();
+    let zone = driver.naming().zone();
     let server = hosting
         .answers_dns
         .then(|| zone.node(&guest.host_name))
@@ -134,12 +134,12 @@ fn added(
 /// any.
 pub(crate) fn host_for_users(driver: &mut Driver) -> bool {
     let mut has_requests = false;
-    while let Some(request) = driver.node.users_mut().poll_hosting() {
+    while let Some(request) = driver.users_mut().poll_hosting() {
         let (key, is_full_tunnel) = (request.guest.key, request.is_full_tunnel);
         let offer = offer(driver, is_full_tunnel);
         let first = offer.as_ref().ok().and_then(|it| it.endpoints.first());
         let first = first.cloned();
-        driver.node.users_mut().host(request, offer, clock::now());
+        driver.host_guest(request, offer, clock::now());
         if let Some(first) = first {
             driver.remember_guest_code(key, &[&first], is_full_tunnel);
         }
@@ -157,7 +157,7 @@ fn offer(driver: &Driver, is_full_tunnel: bool) -> Result<Hosting, UserRefusal> 
         return Err(UserRefusal::NoInternet);
     }
 
-    let ipv4 = driver.node.claims().ipv4.addr().to_string();
+    let ipv4 = driver.membership().claims().ipv4.addr().to_string();
     let own = driver.guest_endpoints();
     Ok(Hosting {
         key: wire::GuestKey(report.guest_key.0),

@@ -52,26 +52,23 @@ impl ControlThread {
             let renewed = driver.transact(|driver| {
                 driver.must_have_room(StateFile::Guests)?;
                 if let Some((user, id)) = claim {
-                    driver.node.users_mut().claim_guest(&user, id, now)?;
+                    driver.users_mut().claim_guest(&user, id, now)?;
                 }
-                driver.node.naming_mut().rekey_guest(&name, key, now)?;
+                driver.naming_mut().rekey_guest(&name, key, now)?;
                 is_rekeyed = true;
 
-                let mut hosted = driver.node.naming().hosted_guests().into_values();
+                let mut hosted = driver.naming().hosted_guests().into_values();
                 let guest = hosted.find(|guest| guest.key == key);
                 let guest = guest.ok_or_else(|| CommandError::NoSuchGuest(name.clone(), None))?;
                 if !tags.is_empty() {
-                    driver
-                        .node
-                        .access_mut()
-                        .tag(&guest.v6.to_string(), tags, now)?;
+                    driver.access_mut().tag(&guest.v6.to_string(), tags, now)?;
                 }
                 Ok(guest)
             });
 
             // The ledger has refused the user or the tags.
             if renewed.is_err() && is_rekeyed {
-                let _has_had_it = driver.node.naming_mut().rekey_guest(&name, former_key, now);
+                let _has_had_it = driver.naming_mut().rekey_guest(&name, former_key, now);
             }
             let guest = &renewed.map_err(status)?;
             Ok(added(driver, guest, is_full_tunnel))
@@ -88,18 +85,17 @@ fn plan(
     key: GuestKey,
     full_tunnel: Option<bool>,
 ) -> Result<Former, Status> {
-    let node = &driver.node;
-    let guest = node.naming().select_guest(selector).map_err(status)?;
+    let guest = driver.membership().select_guest(selector).map_err(status)?;
     let name = guest.name;
-    if guest.host != node.claims().node {
+    if guest.host != driver.membership().claims().node {
         return Err(status(CommandError::GuestElsewhere(name, guest.host_name)));
     }
-    let Some(WhoIs::Guest(_, tags, owner)) = node.naming().who_is(guest.v6.into()) else {
+    let Some(WhoIs::Guest(_, tags, owner)) = driver.naming().who_is(guest.v6.into()) else {
         return Err(Status::failed_precondition(format!(
             "{name} is blocked: `hopmesh user list` shows whether its user is suspended"
         )));
     };
-    if !tags.is_empty() && !node.claims().roles.admin {
+    if !tags.is_empty() && !driver.membership().claims().roles.admin {
         return Err(Status::failed_precondition(format!(
             "only an admin can give the tags of {name} to a new key: run `hopmesh guest remove \
              {name}` and `hopmesh guest add {name}`, and ask an admin to tag it"
@@ -109,7 +105,7 @@ fn plan(
     let is_full_tunnel = full_tunnel.unwrap_or_else(|| driver.is_full_tunnel(guest.key));
     check_tunnel(driver, is_full_tunnel)?;
     let user = owner.map(|owner| owner.user);
-    let plan = node.users().plan_guest(key, None, user.clone());
+    let plan = driver.users().plan_guest(key, None, user.clone());
     Ok(Former {
         successor: plan.map_err(status)?.guest,
         name,

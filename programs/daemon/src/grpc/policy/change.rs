@@ -58,8 +58,11 @@ impl ControlThread {
         }
 
         let digest = effect.digest.clone();
-        let signed = self
-            .change(move |node, now| node.access_mut().sign_document(&name, &text, &digest, now));
+        let signed = self.change(move |driver, now| {
+            driver
+                .access_mut()
+                .sign_document(&name, &text, &digest, now)
+        });
         let version = signed.await?;
         effect.is_unchanged = version.is_none();
         effect.version = version.map(|it| it.to_string()).unwrap_or_default();
@@ -81,9 +84,9 @@ impl ControlThread {
         let files = files::with_document(&current, &name, &text);
         let to_check = files.clone();
         let checked = self.run(move |driver| {
-            let access = driver.node.access();
+            let access = driver.access();
             let is_needed = access.check_version(&to_check).map_err(status)?;
-            let records = driver.node.directory().app_records();
+            let records = driver.directory().app_records();
             Ok((is_needed, access.policy_warnings(&to_check), records))
         });
         let (is_needed, warnings, records) = checked.await?;

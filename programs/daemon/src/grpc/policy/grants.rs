@@ -17,9 +17,9 @@ impl ControlThread {
     pub(super) async fn grants_of(&self, text: &str) -> Result<api::GrantsReply, Status> {
         let read = self.run(|driver| {
             Ok((
-                driver.node.access().policy_table(),
-                driver.node.access().policy().clone(),
-                driver.node.claims().node,
+                driver.access().policy_table(),
+                driver.access().policy().clone(),
+                driver.membership().claims().node,
             ))
         });
         let (table, policy, own) = read.await?;

@@ -50,9 +50,9 @@ impl SshAuthority {
         while self.0.pop_front_if(|it| now >= it.until).is_some() {}
 
         let mut has_requests = false;
-        while let Some(request) = driver.node.users_mut().poll_ssh() {
+        while let Some(request) = driver.users_mut().poll_ssh() {
             let result = self.issue(&request, driver, now);
-            driver.node.users_mut().certify(&request, result, now);
+            driver.users_mut().certify(&request, result);
             has_requests = true;
         }
         has_requests
@@ -117,7 +117,7 @@ fn sign(request: &CertificateRequest, serial: u64, driver: &Driver) -> ssh_key::
 
 /// The text that sshd logs, such as `user ana on laptop, uid 1000`.
 pub(super) fn key_id(login: &SshLogin, driver: &Driver) -> String {
-    let (machine, uid) = (driver.node.name_of_node(&login.node), login.login.uid);
+    let (machine, uid) = (driver.membership().name_of(&login.node), login.login.uid);
     match &login.user {
         Some(user) if login.login.is_owner => format!("user {user} on {machine}, uid {uid}"),
         Some(_) | None => format!("machine {machine}, uid {uid}"),
@@ -130,7 +130,7 @@ pub(super) fn principal(account: &str) -> String {
 }
 
 fn key_pair(driver: &Driver) -> Ed25519Keypair {
-    Ed25519Keypair::from_seed(&driver.node.users().ssh_authority_seed())
+    Ed25519Keypair::from_seed(&driver.users().ssh_authority_seed())
 }
 
 /// The key that sshd must trust, as one line of OpenSSH.

@@ -24,9 +24,9 @@ pub(crate) struct Renewing(Weak<()>);
 impl Renewing {
     /// Stops the renewal if its caller has gone. Returns whether it has.
     pub(crate) fn review(&self, driver: &mut Driver) -> bool {
-        let is_abandoned = !self.has_caller() && driver.node.logins().renewal().is_some();
+        let is_abandoned = !self.has_caller() && driver.users().renewal().is_some();
         if is_abandoned {
-            driver.node.logins_mut().forget_renewal(clock::now());
+            driver.users_mut().forget_renewal(clock::now());
         }
         is_abandoned
     }
@@ -59,8 +59,8 @@ pub(super) async fn begin(
             let message = "another `hopmesh login` is running on this machine: finish or end it";
             return Err(Status::failed_precondition(message));
         }
-        let mut logins = driver.node.logins_mut();
-        logins.renew(method, clock::now()).map_err(status)?;
+        let mut logins = driver.users_mut();
+        logins.renew_login(method, clock::now()).map_err(status)?;
 
         let alive = Arc::new(());
         daemon.renewing = Renewing(Arc::downgrade(&alive));
@@ -88,7 +88,7 @@ impl Call {
         loop {
             let state = self
                 .thread
-                .run(|driver| Ok(driver.node.logins().renewal().cloned()));
+                .run(|driver| Ok(driver.users().renewal().cloned()));
             match state
                 .await?
                 .ok_or_else(|| Status::aborted("the login was stopped"))?
@@ -124,7 +124,7 @@ impl Call {
             () = sleep(POLL_INTERVAL) => return Ok(()),
         };
         let delivered = self.thread.run(|driver| {
-            driver.node.logins_mut().handle_grant(code, clock::now());
+            driver.users_mut().handle_grant(code, clock::now());
             Ok(())
         });
         delivered.await

@@ -1,7 +1,7 @@
 //! Commands of admins about ephemeral members.
 
 use super::*;
-use crate::tests::policy;
+use crate::policy;
 use component::CommandError;
 use wire::invite::InviteRole;
 
@@ -13,14 +13,16 @@ fn it_cannot_become_an_admin() {
         ..ephemeral()
     };
     assert_eq!(
-        lab.command(0, |node, now| node.invite(&request, now)),
+        lab.command(0, |node, now| node.membership_mut().invite(&request, now)),
         Err(CommandError::EphemeralAdmin)
     );
     let keys = lab
-        .command(0, |node, now| node.recovery_keys(None, now))
+        .command(0, |node, now| {
+            node.membership_mut().recovery_keys(None, now)
+        })
         .unwrap();
     assert_eq!(
-        lab.command(2, |node, now| node.recover(&keys, now)),
+        lab.command(2, |node, now| node.membership_mut().recover(&keys, now)),
         Err(CommandError::EphemeralAdmin)
     );
     assert!(!lab.view(2).has_root_key);
@@ -33,13 +35,17 @@ fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
         node.access_mut().tag("ci", vec![name("build")], now)
     })
     .unwrap();
-    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut()
+            .rename(Some("ci"), name("runner"), now)
+    })
+    .unwrap();
     lab.run(2 * LEASE);
     lab.restart(1);
     lab.run(5 * SECOND);
     let claims = lab.machines[1]
         .node
+        .membership()
         .members()
         .credentials(&lab.id(2))
         .unwrap();
@@ -61,7 +67,7 @@ fn the_log_shows_its_admission_and_the_commands_about_it() {
     .unwrap();
     lab.run(5 * SECOND);
     let read = |lab: &Lab| {
-        let mut log = lab.machines[1].node.log().unwrap();
+        let mut log = lab.machines[1].node.membership().log().unwrap();
         log.retain_machine("ci", None);
         log
     };
@@ -88,8 +94,11 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
     lab.machines[runner].is_up = false;
     lab.command(0, |node, now| node.access_mut().tag("ci", vec![], now))
         .unwrap();
-    lab.command(0, |node, now| node.rename(Some("ci"), name("runner"), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut()
+            .rename(Some("ci"), name("runner"), now)
+    })
+    .unwrap();
     lab.run(2 * LEASE);
     lab.machines[0].is_up = false;
     lab.restart(1);
@@ -102,6 +111,7 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
     assert_eq!(
         lab.machines[1]
             .node
+            .membership()
             .members()
             .credentials(&lab.id(runner))
             .unwrap()
@@ -126,13 +136,15 @@ fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
         lab.command(1, |node, now| node.access_mut().tag("ci", vec![], now))
             .unwrap();
         lab.run(pause);
-        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().demote("b", now))
+            .unwrap();
         lab.run(2 * LEASE);
         lab.restart(runner);
         lab.run(MINUTE);
         assert_eq!(
             lab.machines[2]
                 .node
+                .membership()
                 .members()
                 .credentials(&lab.id(runner))
                 .unwrap()
@@ -153,7 +165,7 @@ fn a_revoked_one_disappears_and_stays_out() {
         } else {
             "ci".to_owned()
         };
-        lab.command(0, |node, now| node.revoke(&selector, now))
+        lab.command(0, |node, now| node.membership_mut().revoke(&selector, now))
             .unwrap();
         lab.run(MINUTE);
         lab.restart(2);

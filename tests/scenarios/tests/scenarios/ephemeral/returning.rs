@@ -49,7 +49,13 @@ fn a_quick_restart_goes_unnoticed() {
             .iter()
             .any(|event| matches!(event, Event::Vanished(..)))
     );
-    assert!(lab.machines[1].node.directory.has_lease(lab.id(2)));
+    assert!(
+        lab.machines[1]
+            .node
+            .components()
+            .directory
+            .has_lease(lab.id(2))
+    );
 }
 
 #[test]
@@ -70,7 +76,7 @@ fn it_never_takes_back_what_another_machine_has_got() {
         heal(&mut lab);
         assert!(lab.connected(1, 2));
         assert_eq!(
-            lab.machines[1].node.select("ci").unwrap().node,
+            lab.machines[1].node.membership().select("ci").unwrap().node,
             lab.id(next)
         );
         assert_eq!(seen(&lab, 1), Some((lab.id(next), vec![lab.id(next)])));
@@ -99,8 +105,10 @@ fn it_does_not_take_its_name_from_an_older_machine_that_was_renamed() {
     let older = join(&mut lab, &ephemeral(), "b");
     join(&mut lab, &ephemeral(), "ci");
     cut_off(&mut lab);
-    lab.command(0, |node, now| node.rename(Some("b"), name("ci"), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("b"), name("ci"), now)
+    })
+    .unwrap();
     heal(&mut lab);
     assert_eq!(
         (lab.view(older).own.name, lab.view(2).own.name),
@@ -112,7 +120,8 @@ fn it_does_not_take_its_name_from_an_older_machine_that_was_renamed() {
 fn it_gets_the_secret_that_it_has_missed() {
     let mut lab = lab_with_runner();
     cut_off(&mut lab);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     heal(&mut lab);
     assert_eq!(lab.view(2).epoch, 2);
     assert!(reaches(&mut lab, 2, 0));
@@ -154,7 +163,7 @@ fn it_does_not_take_addresses_from_guests() {
         assert!(overlaps(&before), "{block}");
         lab.machines[0].is_up = false;
         heal(&mut lab);
-        let members = lab.machines[1].node.members();
+        let members = lab.machines[1].node.membership().members();
         let mut owners = members.owners_within(members.range().into());
         assert!(
             owners
@@ -204,7 +213,7 @@ fn a_provisional_one_does_not_take_its_name_back_either() {
         lab.restart(first);
         lab.run(MINUTE);
         assert_eq!(
-            lab.machines[1].node.select("ci").unwrap().node,
+            lab.machines[1].node.membership().select("ci").unwrap().node,
             lab.id(next)
         );
 

@@ -19,9 +19,11 @@ fn three_admins() -> Lab {
 fn end_unnoticed(lab: &mut Lab, is_demoted: bool) {
     partition(lab, &[0]);
     if is_demoted {
-        lab.command(0, |node, now| node.demote("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().demote("b", now))
+            .unwrap();
     } else {
-        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+            .unwrap();
     }
     lab.run(30 * SECOND);
 }
@@ -74,14 +76,16 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
     end_unnoticed(&mut lab, false);
     let puppet = join(&mut lab, &invite, "puppet");
     lab.command(FORMER, |node, now| {
-        node.rename(Some("c"), name("victim"), now)
+        node.membership_mut().rename(Some("c"), name("victim"), now)
     })
     .unwrap();
     lab.run(120 * SECOND);
     lab.machines[FORMER].is_up = false;
     for (at, wish) in [(MEMBER, "c"), (honest, "nas"), (puppet, "harmless")] {
-        lab.command(at, |node, now| node.rename(None, name(wish), now))
-            .unwrap();
+        lab.command(at, |node, now| {
+            node.membership_mut().rename(None, name(wish), now)
+        })
+        .unwrap();
         lab.run(30 * SECOND);
         assert_eq!(lab.view(at).own.name, name(wish));
     }
@@ -114,7 +118,8 @@ fn a_fast_clock_revokes_no_machine_that_the_root_key_knows() {
         lab.set_clock(UNAWARE, 3000);
         let nas = join_on_its_word(&mut lab, is_ephemeral);
         heal(&mut lab);
-        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+            .unwrap();
         lab.restart(UNAWARE);
         lab.run(120 * SECOND);
         assert!(is_member(&lab, 0, nas), "ephemeral: {is_ephemeral}");
@@ -124,13 +129,16 @@ fn a_fast_clock_revokes_no_machine_that_the_root_key_knows() {
 #[test]
 fn a_demotion_does_not_count_against_the_invites_of_a_second_term() {
     let mut lab = three_admins();
-    lab.command(0, |node, now| node.demote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().demote("b", now))
+        .unwrap();
     lab.run(15 * SECOND);
-    lab.command(0, |node, now| node.promote("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().promote("b", now))
+        .unwrap();
     lab.run(15 * SECOND);
     let nas = join_on_its_word(&mut lab, false);
     heal(&mut lab);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     lab.run(SYNC_DELAY);
     assert!(is_member(&lab, 0, nas));
 }
@@ -139,13 +147,16 @@ fn a_demotion_does_not_count_against_the_invites_of_a_second_term() {
 fn a_machine_that_the_root_key_has_missed_waits_when_its_invites_maker_ends() {
     let mut lab = three_admins();
     let nas = join_on_its_word(&mut lab, false);
-    lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+        .unwrap();
     heal(&mut lab);
     assert_refused(&lab, nas, "before the approval");
     assert!(waits(&lab, "nas", VoidCause::InviteCancelled));
 
-    lab.command(UNAWARE, |node, now| node.approve("nas", now))
-        .unwrap();
+    lab.command(UNAWARE, |node, now| {
+        node.membership_mut().approve("nas", now)
+    })
+    .unwrap();
     lab.run(60 * SECOND);
     assert!(is_member(&lab, 0, nas) && lab.connected(0, nas));
 }

@@ -1,10 +1,11 @@
 //! Hostile members and admins, alone and together with the holder of an invite.
 
 use super::*;
-use crate::tests::invites::provisional::{set_rules, wake};
-use crate::tests::lab::Flight;
+use crate::invites::provisional::{set_rules, wake};
+use crate::lab::Flight;
 use keys::{Identity, Noise, Random, seal_answer};
 use ledger::{Admission, Decision};
+use node::fixture::Internals;
 use std::net::Ipv4Addr;
 use wire::credential::{Place, SERIAL_BITS};
 use wire::datagram::{Datagram, write_enrolment};
@@ -23,7 +24,7 @@ struct MadeInvite {
 }
 
 fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
-    let members = lab.machines[0].node.members();
+    let members = lab.machines[0].node.membership().members();
     let invite = members.invite(&invite.id).unwrap();
     MadeInvite {
         maker: members.admin_credential(invite.maker).unwrap(),
@@ -32,7 +33,7 @@ fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
 }
 
 fn entry_of(lab: &Lab, invite: &Invite) -> wire::EntryId {
-    let members = lab.machines[0].node.members();
+    let members = lab.machines[0].node.membership().members();
     members.invite(&invite.id).unwrap().entry
 }
 
@@ -230,10 +231,17 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
 
 fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
     let node = &lab.machines[at].node;
-    let has_session = node.membership.refusal(chain, lab.unix_s()).is_none();
+    let has_session = node
+        .components()
+        .membership
+        .refusal(chain, lab.unix_s())
+        .is_none();
     assert_eq!(
         has_session,
-        node.members().credentials(&chain.claims().node).is_some()
+        node.membership()
+            .members()
+            .credentials(&chain.claims().node)
+            .is_some()
     );
     has_session
 }
@@ -296,7 +304,8 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
             lab.run(60 * SECOND);
         }
         lab.run(3 * SECOND);
-        let [ours, theirs] = [nas, 2].map(|at| lab.machines[at].node.membership.commitment());
+        let [ours, theirs] =
+            [nas, 2].map(|at| lab.machines[at].node.components().membership.commitment());
         assert_eq!(ours, theirs, "false {lie}");
         assert!(
             lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"),
@@ -414,7 +423,8 @@ fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_mac
         [true, false, false]
     );
     wake(&mut lab);
-    lab.command(0, |node, now| node.revoke("x1", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("x1", now))
+        .unwrap();
     let earlier = forge(&lab, &invite, 60, "x0", 60, 0);
     publish(&mut lab, &earlier);
     assert!(!is_accepted(&lab, 2, &earlier.1) && is_member(&lab, 2, honest));
@@ -427,8 +437,10 @@ fn a_provisional_member_takes_no_name_or_address_of_others() {
         &mut lab,
         "default = \"deny\"\n[[allow]]\nfrom = [\"node:boss\"]\nto = [\"*\"]\n",
     );
-    lab.command(0, |node, now| node.rename(Some("db"), name("store"), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.membership_mut().rename(Some("db"), name("store"), now)
+    })
+    .unwrap();
     lab.invite(
         0,
         &InviteRequest {
@@ -514,7 +526,7 @@ fn a_new_admin_believes_only_the_issuer() {
     let applicant = lab.apply(&invite, "nas");
     let joiner = lab.identity_of(applicant);
     // A member finds this chain in the records once the issuer has signed it.
-    let founder = &lab.machines[0].node.members().network;
+    let founder = &lab.machines[0].node.membership().members().network();
     let claims = claims_like(&founder.chain, &joiner);
     let chain = Chain::of_root(
         claims,
@@ -610,7 +622,8 @@ fn a_former_admin_removes_no_member_with_a_backdated_use_or_cancellation() {
         lab.run(SECOND);
         let (_, stranger) = forge(&lab, &invite, 50, "x", 50, 1);
         let honest = join(&mut lab, &invite, "honest");
-        lab.command(0, |node, now| node.revoke("b", now)).unwrap();
+        lab.command(0, |node, now| node.membership_mut().revoke("b", now))
+            .unwrap();
         lab.run(SECOND);
 
         let decision = if is_cancellation {

@@ -1,8 +1,8 @@
 //! Invites in the event log.
 
 use super::{JOIN_TIME, SECOND, cancel, heal, invite_and_sleep, join, through, with_uses};
-use crate::tests::lab::{Lab, any_member};
-use crate::tests::log::{agreed, sentences};
+use crate::lab::{Lab, any_member};
+use crate::log::{agreed, sentences};
 use membership::InviteRequest;
 use membership::limits::SYNC_DELAY;
 use wire::Invite;

@@ -106,7 +106,8 @@ fn invites_for_admins_and_replacements_are_never_provisional() {
 fn a_joiner_gets_the_secret_of_an_epoch_that_began_after_the_invite() {
     let mut lab = Lab::with(&["b", "c"]);
     let invite = lab.invite(0, &any_member());
-    lab.command(0, |node, now| node.revoke("c", now)).unwrap();
+    lab.command(0, |node, now| node.membership_mut().revoke("c", now))
+        .unwrap();
     lab.run(5 * SECOND);
     lab.machines[0].is_up = false;
     let d = join(&mut lab, &invite, "d");
@@ -141,7 +142,7 @@ fn all_nodes_agree_on_who_stays_after_a_partition_and_the_other_waits_for_an_adm
     assert!(!is_provisional(&lab, early) && !is_member(&lab, 0, late));
     assert!(waits(&lab, "late", VoidCause::InviteUsedUp));
 
-    lab.command(0, |node, now| node.approve("late", now))
+    lab.command(0, |node, now| node.membership_mut().approve("late", now))
         .unwrap();
     lab.run(60 * SECOND);
     assert!(!is_provisional(&lab, late) && lab.connected(late, 2));
@@ -186,14 +187,21 @@ fn a_provisional_member_gives_way_to_a_machine_that_an_admin_has_named() {
 #[test]
 fn a_network_switches_provisional_admission_off_and_on() {
     let mut lab = Lab::with(&["b"]);
-    lab.command(0, |node, now| node.allow_provisional(false, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().allow_provisional(false, now)
+    })
+    .unwrap();
     let invite = invite_and_sleep(&mut lab, &any_member());
-    assert_eq!(lab.machines[1].node.allows_provisional(), Ok(false));
+    assert_eq!(
+        lab.machines[1].node.membership().allows_provisional(),
+        Ok(false)
+    );
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
     wake(&mut lab);
-    lab.command(0, |node, now| node.allow_provisional(true, now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().allow_provisional(true, now)
+    })
+    .unwrap();
     lab.run(SECOND);
     lab.machines[0].is_up = false;
     let c = join(&mut lab, &invite, "c");
@@ -207,7 +215,8 @@ fn a_provisional_member_leaves_and_keeps_its_use() {
     let mut lab = Lab::with(&["b"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
     let c = join(&mut lab, &invite, "c");
-    lab.command(c, |node, now| node.leave(false, now)).unwrap();
+    lab.command(c, |node, now| node.membership_mut().leave(false, now))
+        .unwrap();
     lab.run(SECOND);
     lab.machines[c].is_up = false;
     assert!(!is_member(&lab, 1, c));

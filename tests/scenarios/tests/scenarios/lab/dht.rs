@@ -25,7 +25,7 @@ pub(crate) fn entered() -> DhtState {
 
 /// Passes a DHT event to a machine.
 pub(crate) fn tell(lab: &mut Lab, at: usize, event: DhtEvent) {
-    lab.command(at, |node, now| node.peering_mut().handle_dht(event, now));
+    lab.command(at, |node, now| node.handle_dht(event, now));
 }
 
 /// Connects all machines to the DHT, with no other carrier.

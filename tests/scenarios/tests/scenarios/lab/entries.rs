@@ -1,10 +1,9 @@
 //! Entries that a test signs itself, as a modified program would.
 
-use super::{Lab, UNIX_S};
+use super::Lab;
 use ed25519_dalek::SigningKey;
-use ledger::{Admission, Cause, Decision, Entry, Ledger, Statement, StoredLedger};
-use membership::state::Network;
-use membership::{Members, scope_of};
+use ledger::{Admission, Cause, Decision, Entry, Ledger, Statement};
+use node::fixture::Internals;
 use wire::Chain;
 use wire::ledger::LedgerMessage;
 
@@ -24,41 +23,15 @@ pub(crate) fn admission(chain: &Chain) -> Decision {
     Decision::Admit(Box::new(Admission::of(chain.claims(), chain.binding())))
 }
 
-/// The ledger of a new network, in which the root key has also taken these decisions.
-pub(crate) fn ledger_of(
-    founder: &Network,
-    decisions: impl IntoIterator<Item = Decision>,
-) -> StoredLedger {
-    let root = founder.root.as_ref().unwrap();
-    let mut ledger = Ledger::new(scope_of(&founder.chain));
-    for entry in &founder.entries {
-        ledger.insert(entry).unwrap();
-    }
-    for decision in decisions {
-        sign(&mut ledger, decision, root, UNIX_S);
-    }
-    ledger.stored()
-}
-
-impl Members {
-    /// The members as the founder of a new network sees them.
-    pub(crate) fn of_founder(network: Network) -> Self {
-        let ledger = ledger_of(&network, []);
-        Self::new(network, &ledger, <_>::default())
-    }
-
-    /// Applies a decision of the founder's root key.
-    pub(crate) fn decide_as_root(&mut self, decision: Decision) {
-        let root = self.network.root.as_ref().unwrap();
-        sign(&mut self.ledger, decision, root, UNIX_S);
-        self.refresh();
-    }
-}
-
 impl Lab {
     /// A copy of a machine's ledger.
     pub(crate) fn ledger(&self, at: usize) -> Ledger {
-        self.machines[at].node.members().ledger.clone()
+        self.machines[at]
+            .node
+            .membership()
+            .members()
+            .ledger()
+            .clone()
     }
 
     /// Signs a backdated decision with the keys of machine `by`, on top of any ledger.

@@ -1,11 +1,12 @@
 //! Sends and delivers datagrams, and advances virtual time.
 
 use super::{Flight, Lab};
-use crate::Output;
-use fastpath;
 use fastpath::{Inbound, Outbound, Port, SlowInput};
 use membership::JoinOutput;
 use nat::Remote;
+use node::Output;
+use node::fixture::Internals;
+use overlay::Io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 use wire::offload::Offload;
@@ -53,15 +54,9 @@ impl Lab {
                 }
             }
             Outbound::Stage(position) => {
-                machine
-                    .node
-                    .peering_mut()
-                    .handle_packet(*position, packet.to_vec(), now)
+                machine.node.handle_packet(*position, packet.to_vec(), now)
             }
-            Outbound::Broadcast => machine
-                .node
-                .broadcast_mut()
-                .handle_broadcast(packet.to_vec(), now),
+            Outbound::Broadcast => machine.node.handle_broadcast(packet.to_vec(), now),
             Outbound::Deliver(Port::Guest(guest)) => {
                 machine.for_guests.push((*guest, packet.to_vec()))
             }
@@ -130,7 +125,6 @@ impl Lab {
             if self.machines[at].is_up && self.machines[at].remote != flight.from {
                 self.machines[at]
                     .node
-                    .peering_mut()
                     .handle_group(&flight.bytes, from, self.now);
                 self.poll(at);
             }

@@ -2,7 +2,7 @@
 //! fact. The crate `migrate` tests the real ones.
 
 use super::{Lab, underlay};
-use crate::tests::lab::machine::Machine;
+use crate::lab::machine::Machine;
 use component::state::{self, StateFile};
 use keys::Identity;
 use ledger::{Admission, Inherited, InheritedMachine, InheritedRole, Legacy};
@@ -133,7 +133,7 @@ impl Machine {
                 .for_each(|it| add_proof(&mut legacy, it.clone()));
             (legacy != *known).then_some(legacy)
         };
-        self.node.extend_legacy(extend, now);
+        self.node.membership_mut().extend_legacy(extend, now);
     }
 }
 

@@ -1,6 +1,5 @@
 //! The machines of the lab.
 
-use crate::{Node, Params};
 use component::Event;
 use component::state::{self, StateFile};
 use directory::state::{Leases, decode_leases, decode_records};
@@ -9,6 +8,7 @@ use keys::Identity;
 use membership::state::Network;
 use membership::{JoinError, Joiner};
 use nat::Remote;
+use node::{Node, Params};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub(crate) struct Machine {
     pub(crate) events: Vec<Event>,
     pub(crate) pings: Vec<(u64, Option<(Duration, Remote)>)>,
     /// Results of its requests about devices.
-    pub(crate) answers: Vec<Result<crate::Granted, component::CommandError>>,
+    pub(crate) answers: Vec<Result<node::Granted, component::CommandError>>,
     pub(crate) addresses: Vec<Vec<IpAddr>>,
     /// Requested changes of the host for subnets.
     pub(crate) host_routes: naming::HostRoutes,
@@ -135,7 +135,7 @@ pub(crate) fn params_of(
         identity: identity.clone(),
         network: network.clone(),
         ledger: file(StateFile::Ledger).map_or_else(Default::default, |bytes| {
-            state::decode_ledger(bytes.to_vec()).unwrap()
+            membership::state::decode_ledger(bytes.to_vec()).unwrap()
         }),
         invites: file(StateFile::Invites).map_or(vec![], |bytes| state::decode(bytes).unwrap()),
         records: file(StateFile::Records)

@@ -143,13 +143,13 @@ fn no_refresh_token_goes_to_another_provider() {
     company
         .lab
         .command(A, |node, now| {
-            node.logins_mut().set_provider(Some(&other), now)
+            node.access_mut().set_provider(Some(&other), now)
         })
         .unwrap();
 
     company.lab.run(AFTER_CHECK);
     for admin in [A, B] {
-        let mut logins = company.lab.machines[admin].node.logins_mut();
+        let mut logins = company.lab.machines[admin].node.users_mut();
         let mut tasks = std::iter::from_fn(|| logins.poll_task());
         assert!(tasks.all(|task| matches!(task.work, LoginWork::Probe(_))));
     }

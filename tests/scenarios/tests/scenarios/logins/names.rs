@@ -8,7 +8,7 @@ use super::*;
 fn the_first_provider_needs_a_policy() {
     let mut lab = Lab::with_two_admins();
     let set = lab.command(A, |node, now| {
-        node.logins_mut().set_provider(Some(&settings()), now)
+        node.access_mut().set_provider(Some(&settings()), now)
     });
     assert_eq!(set, Err(CommandError::PolicyNeeded));
 }
@@ -28,8 +28,11 @@ fn a_login_gets_the_account_of_its_name_only_after_an_approval() {
         is_owner: true,
     };
     let check = |company: &Company| {
-        let users = company.lab.machines[laptop].node.users();
-        (users.has_ssh_grant(), users.ssh_server("c", &login).err())
+        let node = &company.lab.machines[laptop].node;
+        (
+            node.access().has_ssh_grant(),
+            node.users().ssh_server("c", &login).err(),
+        )
     };
     let deploy = name("deploy");
     let refusal = CommandError::UserNotApproved(deploy.clone());

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use policy::sso::Claims;
 use wire::login::LoginRefusal;
 
-use crate::{LoginOutcome, LoginWork, Tokens, VerifiedToken};
 use membership::LoginPrompt;
+use node::{LoginOutcome, LoginWork, Tokens, VerifiedToken};
 
 #[derive(Default)]
 pub(super) struct IdentityProvider {

@@ -21,7 +21,7 @@ impl Company {
     fn set_workload(&mut self, workload: Option<&Workload>) {
         self.lab
             .command(A, |node, now| {
-                node.logins_mut().set_workload(&name("ci"), workload, now)
+                node.access_mut().set_workload(&name("ci"), workload, now)
             })
             .unwrap();
         self.run(3 * SECOND);

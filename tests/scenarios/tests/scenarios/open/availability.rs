@@ -1,9 +1,7 @@
 //! Lies, floods, crashes and wrong clocks must not keep honest machines out.
 
 use super::{Flight, Lab, SECOND, garden};
-use crate::Node;
-use crate::limits::SWEEP_INTERVAL;
-use crate::tests::lab::any_member;
+use crate::lab::any_member;
 use component::state::{self, StateFile};
 use fastpath::limits::LINK_WITH_WORK;
 use fastpath::{Inbound, inbound};
@@ -11,7 +9,8 @@ use keys::Random;
 use membership::InviteRequest;
 use membership::limits::{LEASE_S_MAX, LEASE_S_MIN};
 use nat::Remote;
-use overlay::limits::UNLISTED_PEERS_MAX;
+use node::fixture::Internals;
+use overlay::limits::{SWEEP_INTERVAL, UNLISTED_PEERS_MAX};
 use wire::control::{Message, ShardReport};
 use wire::datagram::write_enrolment;
 use wire::enrolment::Contact;
@@ -46,7 +45,7 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
     lab.command(1, |node, now| node.send(&to, &lie, now));
     lab.machines[1].is_up = false;
     lab.run(2 * SECOND);
-    assert!(!lab.machines[0].node.directory.is_sharded());
+    assert!(!lab.machines[0].node.components().directory.is_sharded());
 }
 
 #[test]
@@ -121,8 +120,10 @@ fn a_member_with_a_slow_clock_renews_its_lease_in_time() {
 #[test]
 fn a_false_entry_node_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     let (mut lab, link) = garden();
-    lab.command(0, |node, now| node.set_admission(None, Some(16), now))
-        .unwrap();
+    lab.command(0, |node, now| {
+        node.access_mut().set_admission(None, Some(16), now)
+    })
+    .unwrap();
     for _ in 0..3 {
         apply(&mut lab, &link);
     }
@@ -169,22 +170,29 @@ fn one_sender_cannot_use_up_the_budget_for_replies() {
 #[test]
 fn an_admin_that_joins_through_a_lent_root_key_gets_a_pool() {
     let (mut lab, _) = garden();
-    let keys = lab.command(0, |node, now| node.recovery_keys(None, now));
-    lab.command(0, Node::erase_root_key).unwrap();
+    let keys = lab.command(0, |node, now| {
+        node.membership_mut().recovery_keys(None, now)
+    });
+    lab.command(0, |node, now| node.certificates_mut().erase_root_key(now))
+        .unwrap();
     let request = InviteRequest {
         role: InviteRole::Admin,
         ..any_member()
     };
-    lab.command(0, |node, _| node.lend_root_key(&keys.unwrap()))
-        .unwrap();
+    lab.command(0, |node, _| {
+        node.components_mut()
+            .membership
+            .lend_root_key(&keys.unwrap())
+    })
+    .unwrap();
     let invite = lab.invite(0, &request);
-    lab.command(0, |node, _| node.return_root_key());
+    lab.command(0, |node, _| node.end_call());
 
     let applicant = lab.apply(&invite, "second");
     lab.run(SECOND);
     let second = lab.move_in(applicant);
     lab.run(10 * SECOND);
 
-    let settings = lab.machines[second].node.membership.settings();
+    let settings = lab.machines[second].node.components().membership.settings();
     assert!(settings.pools.contains(&lab.id(second)));
 }

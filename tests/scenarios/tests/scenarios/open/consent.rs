@@ -1,13 +1,14 @@
 //! A hostile admin takes no addresses, names or ports on the machine of a public member.
 
 use super::{SECOND, garden, list, name};
-use crate::DropReason;
-use crate::tests::authority::invented;
-use crate::tests::lab::{Lab, UNIX_S, packet};
+use crate::authority::invented;
+use crate::lab::{Lab, UNIX_S, packet};
 use access::Exposure;
 use ipnet::IpNet;
 use keys::Identity;
 use naming::{HostNetworks, RouteRefusal, RouteState};
+use node::DropReason;
+use node::fixture::Internals;
 use std::net::IpAddr;
 use wire::record::AdvertisedRoute;
 use wire::{Admission, Claims};
@@ -101,14 +102,14 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
 #[test]
 fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
     let (mut lab, _) = garden();
-    let before = lab.machines[MEMBER].node.claims().clone();
+    let before = lab.machines[MEMBER].node.membership().claims().clone();
     reissue(&mut lab, |claims| {
         claims.roles.admission = Admission::Invited
     });
     reissue(&mut lab, |claims| {
         claims.ipv4 = "203.0.113.5/8".parse().unwrap()
     });
-    assert_eq!(*lab.machines[MEMBER].node.claims(), before);
+    assert_eq!(*lab.machines[MEMBER].node.membership().claims(), before);
     reissue(&mut lab, |claims| {
         claims.ipv4 = "10.160.0.9/12".parse().unwrap()
     });
@@ -130,7 +131,14 @@ fn an_address_outside_the_range_is_not_routed() {
 
     let member = &lab.machines[MEMBER];
     let address: IpAddr = "203.0.113.5".parse().unwrap();
-    assert!(member.node.members().credentials(&node).is_some());
+    assert!(
+        member
+            .node
+            .membership()
+            .members()
+            .credentials(&node)
+            .is_some()
+    );
     assert_eq!(member.tables.routes.next(address), None);
 }
 
@@ -148,8 +156,10 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
     });
     // Without a router, an accepted prefix would be blocked.
     for prefix in prefixes.into_iter().chain([net("172.16.0.0/12")]) {
-        lab.command(ADMIN, |node, now| node.approve_route("a", prefix, now))
-            .unwrap();
+        lab.command(ADMIN, |node, now| {
+            node.naming_mut().approve_route("a", prefix, now)
+        })
+        .unwrap();
         lab.run(SECOND);
     }
     let member = &lab.machines[MEMBER];
@@ -220,7 +230,9 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
         membership::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
     lab.machines[ADMIN].files.clear();
     lab.restart_as(ADMIN, identity, &network);
-    let link = lab.command(ADMIN, |node, now| node.link(now)).unwrap();
+    let link = lab
+        .command(ADMIN, |node, now| node.membership_mut().link(now))
+        .unwrap();
     let applicant = lab.apply(&link, "b");
     lab.run(SECOND);
     lab.move_in(applicant);

@@ -2,9 +2,11 @@
 //! lowered.
 
 use super::*;
-use crate::tests::fastpath::mtu::{partial, size_of, syn};
+use crate::packets::mtu::{partial, size_of, syn};
 use naming::GuestRequest;
 use wire::GuestKey;
+use wire::packet::Packet;
+use wire::transport::Transport;
 
 /// The MSS for packets of [`GUEST_MTU`] bytes, over IPv4 and IPv6.
 const SIZES: [u16; 2] = [GUEST_MTU - 40, GUEST_MTU - 60];

@@ -1,7 +1,7 @@
 //! Frames on virtual wires.
 
 use super::*;
-use crate::tests::fastpath::mtu::{partial, size_of, syn};
+use crate::packets::mtu::{partial, size_of, syn};
 use fastpath::VwireEnd;
 use nat::Mtu;
 use wire::datagram::{OVERHEAD, VwireAddress, VwirePrefix};

@@ -12,9 +12,13 @@ fn a_void_revocation_is_held_until_an_admin_dismisses_it() {
     assert!(is_held);
     assert_eq!(void_revocation(&lab, FOUNDER), (entry.clone(), false));
 
-    let unknown = lab.command(FOUNDER, |node, now| node.dismiss(&["2222".to_owned()], now));
+    let unknown = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().dismiss(&["2222".to_owned()], now)
+    });
     assert_eq!(unknown, Err(CommandError::NoSuchEntry("2222".to_owned())));
-    let dismissal = lab.command(FOUNDER, |node, now| node.dismiss(&[entry], now));
+    let dismissal = lab.command(FOUNDER, |node, now| {
+        node.membership_mut().dismiss(&[entry], now)
+    });
     assert_eq!(
         dismissal,
         Ok(Dismissal {
@@ -32,9 +36,11 @@ fn a_revoked_admin_delivers_its_void_revocation_and_gets_nothing() {
     let mut lab = Lab::with_two_admins();
     let stolen = admit(&mut lab, FOUNDER, "stolen");
     isolate(&mut lab, ADMIN);
-    lab.command(ADMIN, |node, now| node.revoke("stolen", now))
-        .unwrap();
-    lab.command(FOUNDER, |node, now| node.revoke("b", now))
+    lab.command(ADMIN, |node, now| {
+        node.membership_mut().revoke("stolen", now)
+    })
+    .unwrap();
+    lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(60 * SECOND);
     let known = (lab.ledger(ADMIN).len(), lab.view(ADMIN).epoch);
@@ -53,7 +59,7 @@ fn a_revoked_admin_delivers_its_void_revocation_and_gets_nothing() {
 #[test]
 fn a_member_releases_only_its_own_holds() {
     let (mut lab, stolen) = with_a_void_revocation();
-    let dismissal = lab.command(MEMBER, |node, now| node.dismiss(&[], now));
+    let dismissal = lab.command(MEMBER, |node, now| node.membership_mut().dismiss(&[], now));
     assert_eq!(
         dismissal,
         Ok(Dismissal {
@@ -72,8 +78,10 @@ fn a_member_releases_only_its_own_holds() {
 #[test]
 fn repeating_a_void_revocation_ends_its_problem() {
     let (mut lab, stolen) = with_a_void_revocation();
-    lab.command(FOUNDER, |node, now| node.revoke("stolen", now))
-        .unwrap();
+    lab.command(FOUNDER, |node, now| {
+        node.membership_mut().revoke("stolen", now)
+    })
+    .unwrap();
     lab.run(SECOND);
     for at in [FOUNDER, ADMIN, MEMBER] {
         assert!(!reaches(&mut lab, stolen, at), "at {at}");

@@ -3,15 +3,16 @@
 use ::policy::dns::Change;
 
 use super::{ADMIN, LAPTOP, NAS, SECOND, TOWER, office};
-use crate::tests::lab::Lab;
-use crate::tests::service::{name, publish, web};
-use crate::tests::{dns, policy};
+use crate::lab::Lab;
+use crate::service::{name, publish, web};
+use crate::{dns, policy};
 use component::CommandError;
 use naming::PublishedService;
 
 fn delegate(lab: &mut Lab, service: &str) {
     lab.command(ADMIN, |node, now| {
-        node.delegate("laptop", vec![name(service)], now)
+        node.membership_mut()
+            .delegate("laptop", vec![name(service)], now)
     })
     .unwrap();
     lab.run(SECOND);

@@ -4,9 +4,9 @@ use wire::GuestKey;
 use wire::user::{Consent, GuestId, Hosting, UserRefusal, UserRequest};
 
 use super::*;
-use crate::Granted;
-use crate::limits::{USER_ENTRIES_MAX, USER_REQUEST_TIMEOUT};
 use membership::log::Asker;
+use node::Granted;
+use users::limits::{USER_ENTRIES_MAX, USER_REQUEST_TIMEOUT};
 
 fn invite_request(machine: Option<&str>) -> UserRequest {
     UserRequest::Invite {
@@ -28,7 +28,7 @@ impl Lab {
                         endpoints: vec!["x".repeat(250); 8],
                         answers_dns: false,
                     };
-                    node.users_mut().host(request, Ok(hosting), now);
+                    node.host_guest(request, Ok(hosting), now);
                 }
             });
         }
@@ -36,9 +36,12 @@ impl Lab {
     }
 
     fn refusal(&mut self, at: usize, request: UserRequest) -> UserRefusal {
-        let before = self.machines[ADMIN].node.ledger().len();
+        let before = self.machines[ADMIN].node.membership().ledger().len();
         let result = self.ask(at, request.clone());
-        assert_eq!(self.machines[ADMIN].node.ledger().len(), before);
+        assert_eq!(
+            self.machines[ADMIN].node.membership().ledger().len(),
+            before
+        );
         let Err(CommandError::Refused(refusal)) = result else {
             panic!("{request:?} must be refused: {result:?}");
         };
@@ -55,7 +58,10 @@ impl Lab {
     /// A claim with a consent from before the server had any guest.
     fn claim(&self, guest: GuestId, user: &str) -> UserRequest {
         let server = &self.machines[NAS].node;
-        let (network, key) = (server.members().id(), &server.identity.signing);
+        let (network, key) = (
+            server.membership().members().id(),
+            &server.components().identity.signing,
+        );
         UserRequest::ClaimGuest(guest, Consent::sign(&network, guest.key, &name(user), key))
     }
 
@@ -75,13 +81,21 @@ fn a_thief_cannot_hide_an_added_machine_by_leaving() {
     let invite = lab.ask_for_invite(first);
     let second = lab.join_with(&invite, "second");
     for at in [first, LAPTOP] {
-        lab.command(at, |node, now| node.leave(false, now)).unwrap();
+        lab.command(at, |node, now| node.membership_mut().leave(false, now))
+            .unwrap();
         lab.run(5 * SECOND);
     }
 
     let admin = &lab.machines[ADMIN].node;
-    let laptop = admin.select_revocable("laptop", lab.now).unwrap();
-    let added = admin.dependants_of(&[laptop.node]).remove(0).added_machines;
+    let laptop = admin
+        .membership()
+        .select_revocable("laptop", lab.now)
+        .unwrap();
+    let added = admin
+        .membership()
+        .dependants_of(&[laptop.node])
+        .remove(0)
+        .added_machines;
     assert_eq!(
         Vec::from_iter(added.iter().map(|it| it.node)),
         [lab.id(second)]
@@ -105,13 +119,16 @@ fn a_user_adds_renames_and_removes_a_machine() {
 
     let rename = UserRequest::Rename(lab.id(tablet), name("slate"));
     assert_eq!(lab.ask(DESK, rename), Ok(Granted::Done));
-    assert_eq!(*lab.machines[tablet].node.name(), name("slate"));
+    assert_eq!(
+        *lab.machines[tablet].node.membership().name(),
+        name("slate")
+    );
 
     let revocation = UserRequest::Revoke(lab.id(tablet));
     assert_eq!(lab.ask(DESK, revocation), Ok(Granted::Done));
     assert!(!lab.reaches(tablet, NAS));
 
-    let log = lab.machines[NAS].node.log().unwrap();
+    let log = lab.machines[NAS].node.membership().log().unwrap();
     let revoked = log.events.iter().find(|it| it.action.name == "revoked");
     let Some(Asker::User(user, machine)) = &revoked.unwrap().asked_by else {
         panic!("the log must name the user");
@@ -176,8 +193,10 @@ fn a_user_cannot_touch_what_belongs_to_others() {
 #[test]
 fn a_request_never_uses_the_root_key() {
     let mut lab = office();
-    lab.command(ADMIN, |node, now| node.promote("desk", now))
-        .unwrap();
+    lab.command(ADMIN, |node, now| {
+        node.membership_mut().promote("desk", now)
+    })
+    .unwrap();
     lab.run(SECOND);
 
     let desk = lab.id(DESK);
@@ -292,7 +311,7 @@ fn an_invite_is_sent_only_when_it_is_saved_and_a_repetition_makes_no_second() {
 fn a_request_goes_to_the_next_admin_if_the_first_cannot_save_it() {
     for broken in [ADMIN, NAS] {
         let mut lab = office();
-        lab.command(ADMIN, |node, now| node.promote("nas", now))
+        lab.command(ADMIN, |node, now| node.membership_mut().promote("nas", now))
             .unwrap();
         lab.run(SECOND);
         lab.machines[broken].disk = Some(false);
@@ -352,6 +371,7 @@ fn a_user_cannot_collect_expired_invites() {
 
     let left = lab.machines[ADMIN]
         .node
+        .membership()
         .invites_of(&lab.id(LAPTOP), lab.now);
     assert_eq!(Vec::from_iter(left.iter().map(|it| it.terms.id)), ids[1..]);
 }

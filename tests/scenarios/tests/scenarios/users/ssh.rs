@@ -3,7 +3,7 @@
 use wire::user::{SshCredentials, SshRequest, UserRefusal, UserRequest};
 
 use super::*;
-use crate::{Granted, SshLogin};
+use node::{Granted, SshLogin};
 
 impl Lab {
     /// Asks the server for a certificate, like a client that skips its own check. Returns the login
@@ -19,13 +19,13 @@ impl Lab {
         self.command(at, |node, now| node.users_mut().ask(request, now))?;
         self.run(SECOND / 4);
 
-        let login = self.command(NAS, |node, now| {
+        let login = self.command(NAS, |node, _| {
             let request = node.users_mut().poll_ssh()?;
             let credentials = SshCredentials {
                 certificate: vec![2; 800].into(),
                 host_key: vec![3; 172].into(),
             };
-            node.users_mut().certify(&request, Ok(credentials), now);
+            node.users_mut().certify(&request, Ok(credentials));
             Some(request.login)
         });
         self.run(SECOND);

@@ -201,7 +201,7 @@ pub(super) fn removals_stay(
     applied: &BTreeSet<EntryId>,
     now: Instant,
 ) -> Result<(), String> {
-    let ledger = node.ledger();
+    let ledger = node.membership().ledger();
     let dismissed: BTreeSet<EntryId> = dismissed(ledger).map(|setback| setback.entry).collect();
 
     for (entry, removal) in applied
@@ -217,7 +217,7 @@ pub(super) fn removals_stay(
         if let Decision::Cancel(invite) = &removal
             && let Some(terms) = ledger.terms_in(invite)
         {
-            let mut invites = node.invites(now).into_iter();
+            let mut invites = node.membership().invites(now).into_iter();
             let is_open = invites.any(|it| it.terms == *terms && it.state == InviteState::Open);
             ensure(!is_open, "a cancelled invite has reopened")?;
         }
