@@ -29,7 +29,7 @@ use wire::limiter::TokenBucket;
 use wire::{NodeId, rendezvous};
 
 #[derive(Default)]
-pub struct Calls {
+pub(crate) struct Calls {
     pub meetings: Meetings,
     polled: Polled,
     callers: BTreeMap<NodeId, Caller>,

@@ -74,7 +74,7 @@ pub enum AddressRecordSource {
 }
 
 /// An address record that has been opened.
-pub struct Received {
+pub(crate) struct Received {
     pub(crate) body: AddressRecordBody,
     pub(crate) source: AddressRecordSource,
     /// The sender's address, if the node may be reached there.
@@ -99,7 +99,7 @@ impl Received {
 }
 
 /// Sends and receives address records over all carriers.
-pub struct Discovery {
+pub(crate) struct Discovery {
     carriers: Carriers,
     /// Keys of asks and of beacons, in the order of the network secrets that they are derived from.
     ask_keys: Vec<SealKey>,
@@ -161,7 +161,7 @@ impl Discovery {
     }
 
     /// When we last published our address record.
-    pub fn last_published(&self) -> Option<Instant> {
+    pub(crate) fn last_published(&self) -> Option<Instant> {
         self.dht.last_published()
     }
 
@@ -185,7 +185,7 @@ impl Discovery {
 
     /// Starts discovery on these carriers. Without any, this node sends no records but still
     /// answers asks.
-    pub fn handle_carriers(
+    pub(crate) fn handle_carriers(
         &mut self,
         carriers: Carriers,
         reachability: &Reachability,
@@ -230,7 +230,7 @@ impl Discovery {
     }
 
     /// Adds new addresses where members may be.
-    pub fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
+    pub(crate) fn handle_seed(&mut self, addresses: &[SocketAddr], now: Instant) {
         self.asks.handle_seed(addresses, now);
     }
 

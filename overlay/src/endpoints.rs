@@ -156,7 +156,7 @@ impl<'a> PeeringQueries<'a> {
 }
 
 /// The URLs of all members, including ours. They are unverified claims.
-pub fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, StreamUrl)> {
+pub(crate) fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, StreamUrl)> {
     let mut urls = vec![];
     for node in members.endpoint_owners(directory.registry()) {
         for endpoint in members.endpoints_of(node, directory.registry()) {
@@ -169,7 +169,7 @@ pub fn urls(directory: &Directory, members: &Members) -> Vec<(NodeId, StreamUrl)
 }
 
 /// The members that claim this URL.
-pub fn owners_of(url: &StreamUrl, directory: &Directory, members: &Members) -> Vec<NodeId> {
+pub(crate) fn owners_of(url: &StreamUrl, directory: &Directory, members: &Members) -> Vec<NodeId> {
     urls(directory, members)
         .into_iter()
         .filter(|(_, other)| other == url)

@@ -19,7 +19,7 @@ pub enum Io {
         ttl: Option<u8>,
     },
     /// Send an unfragmented UDP datagram, to measure the path MTU. If the host knows that it is too
-    /// long, call [`node::PeeringCommands::handle_refused`].
+    /// long, call [`crate::PeeringCommands::handle_refused`].
     TransmitWhole {
         /// Destination.
         remote: Remote,
@@ -33,7 +33,7 @@ pub enum Io {
     /// Set the MTU of the interface, in bytes.
     InterfaceMtu(u16),
     /// Open a TCP stream to this address, then call
-    /// [`node::PeeringCommands::handle_stream_opened`].
+    /// [`crate::PeeringCommands::handle_stream_opened`].
     Dial(StreamAddress),
     /// Close a stream that another node opened.
     CloseStream(u32),
@@ -53,7 +53,7 @@ pub enum Io {
     },
     /// Send this datagram to the multicast group on the host's local networks.
     Beacon(Vec<u8>),
-    /// Send a request to the DHT, and pass its results to [`node::PeeringCommands::handle_dht`].
+    /// Send a request to the DHT, and pass its results to [`crate::PeeringCommands::handle_dht`].
     Dht(DhtRequest),
     /// Run these packets through the fast path again, because there is a session now.
     Release(Vec<Vec<u8>>),
@@ -66,7 +66,7 @@ pub enum Io {
     },
     /// An overlay ping has finished.
     PingDone {
-        /// From [`node::PeeringCommands::ping`].
+        /// From [`crate::PeeringCommands::ping`].
         ticket: u64,
         /// Round trip and remote address of the path; `None` if no answer arrived in time.
         outcome: Option<(Duration, Remote)>,

@@ -3,12 +3,12 @@
 //! ```text
 //! datagrams, messages of peers, packets without a session, addresses of this machine ─▶ handle_*
 //! deadline, then handle_timeout until it returns false                               ─▶ Peering
-//! Transport::poll_output ─▶ datagrams to send, connected and lost peers, actions for the host
+//! poll_output ─▶ datagrams to send, connected and lost peers, actions for the host
 //! ```
 //!
-//! Each component has private state, and its signatures name the other components that it borrows.
+//! Each part has private state, and its signatures name the other parts that it borrows.
 //! They share only the `transport`: the table of peers, the table of circuits and the queue of
-//! outputs. `router` passes the results of one component to the next, and `timers` runs
+//! outputs. `router` passes the results of one part to the next, and `timers` runs
 //! their deadlines in the order of `steps`.
 //!
 //! * Sessions: `handshake`, `session`, `indices` and `secrecy`. `staging` holds packets until there
@@ -20,12 +20,11 @@
 //! * `calls` meets peers and joiners through the DHT, when no member can introduce them.
 //! * This node's own addresses: `reachability`.
 //! * Choice of peers: `connections` and `discovery`; `roster` adds them. `link_state` advertises
-//!   our links, and `endpoints` our DNS names and URLs. `older_peers` avoids nodes that cannot read
-//!   our credential.
-//! * The public functions: `commands` and `vwires`.
+//!   our links, and `endpoints` our DNS names and URLs. `sweep` forgets public members.
+//! * The public functions: `commands`, `inputs` and `vwires`. `status` describes peers to people.
 //!
-//! Peering must not call the Node's other components: [`Context`] contains everything that it reads
-//! from them, and [`PeeringOutput`] lists its effects.
+//! [`View`] contains everything that peering reads from the other components, and
+//! [`PeeringOutput`] lists its effects.
 
 mod calls;
 mod circuit;
@@ -203,8 +202,8 @@ struct Parts {
     steps: Vec<Step>,
 }
 
-/// The Node's state that a component of peering may read, and the two things that it may change:
-/// the transport and the random generator. It contains no component of peering.
+/// The state that a part of peering may read, and the two things that it may change:
+/// the transport and the random generator. It contains no part of peering.
 pub struct Context<'a> {
     /// The id of this node.
     own: NodeId,

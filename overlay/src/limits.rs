@@ -23,7 +23,7 @@ pub const IDLE_REKEY_AFTER: Duration = Duration::from_secs(1800);
 pub const OTHER_SESSIONS_MAX: usize = 4;
 
 /// A due rekey waits this long for the ML-KEM exchange that precedes it
-/// (`node/peering/secrecy.rs`), which allows for three lost encapsulation keys. Shorter than
+/// (`secrecy.rs`), which allows for three lost encapsulation keys. Shorter than
 /// [`RESPONDER_REKEY_DELAY`], so that only one side starts.
 pub const EXCHANGE_TIME: Duration = Duration::from_secs(8);
 /// Two lost keys explain an ML-KEM secret that is missing for this long. After that, it is reported.
@@ -216,7 +216,7 @@ pub const LINK_STATE_REST: Duration = Duration::from_secs(5);
 /// Unimportant changes are advertised at most this often, because each record is flooded to all
 /// nodes. These are round-trip times, which vary constantly on Wi-Fi and on busy machines, and beyond
 /// a full mesh also links, while half of the advertised ones still exist.
-/// The pause is multiplied by the number of peers divided by [`FULL_MESH_MAX`].
+/// The pause is multiplied by the number of peers divided by `FULL_MESH_MAX`.
 pub const LINK_DETAILS_PAUSE: Duration = Duration::from_secs(1800);
 /// Nodes in the view of the mesh: more cannot be displayed usefully, and the reply stays below a
 /// megabyte.
@@ -285,7 +285,7 @@ pub const UNDATED_AFTER_SEARCHES: usize = 4;
 /// Stored contacts that a node dials while it is alone: all that an enrolment provides, and a few
 /// more.
 pub const CONTACTS_DIALLED_MAX: usize = 8;
-/// Unlisted peers of one node. The rest of [`super::PEERS_MAX`] is reserved for listed members.
+/// Unlisted peers of one node. The rest of [`crate::limits::PEERS_MAX`] is reserved for listed members.
 pub const UNLISTED_PEERS_MAX: usize = 1536;
 /// An unlisted member keeps a session for this long after its last packet, because the other end
 /// cannot dial it.

@@ -161,7 +161,7 @@ pub(super) fn handle_measured(node: NodeId, token: u64, transport: &mut Transpor
 }
 
 /// The host cannot send this probe unfragmented ([`Io::TransmitWhole`]).
-pub fn handle_refused(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
+pub(crate) fn handle_refused(node: NodeId, token: u64, transport: &mut Transport, now: Instant) {
     change_mtu(
         &node,
         |path_mtu| path_mtu.handle_refused(token, now),
@@ -170,7 +170,7 @@ pub fn handle_refused(node: NodeId, token: u64, transport: &mut Transport, now: 
 }
 
 /// The host had to fragment packets to this remote although it should not have.
-pub fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
+pub(crate) fn handle_too_long(remote: Remote, transport: &mut Transport, now: Instant) {
     let uses_path = |peer: &Peer| match peer.paths.data_path() {
         Some(Remote::Circuit(label)) => transport
             .first_hop(label)

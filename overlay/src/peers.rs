@@ -81,7 +81,7 @@ impl Peers {
     }
 
     /// The position for a new peer.
-    pub(crate) fn free_position(&self) -> usize {
+    pub fn free_position(&self) -> usize {
         self.positions
             .iter()
             .position(Option::is_none)
@@ -99,7 +99,7 @@ impl Peers {
     }
 
     /// Adds a peer at its position, which must be free.
-    pub(crate) fn insert(&mut self, node: NodeId, peer: Peer) {
+    pub fn insert(&mut self, node: NodeId, peer: Peer) {
         self.remove(&node);
         if peer.position >= self.positions.len() {
             self.positions.resize(peer.position + 1, None);
@@ -200,7 +200,7 @@ impl Peers {
     }
 
     /// Starts a handshake with a peer, and keeps the session for a while.
-    pub(crate) fn need_session(&mut self, node: &NodeId, now: Instant) {
+    pub fn need_session(&mut self, node: &NodeId, now: Instant) {
         if let Some(peer) = self.get_mut(node) {
             peer.need_session(now);
         }

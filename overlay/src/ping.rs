@@ -9,7 +9,7 @@ use wire::NodeId;
 
 /// The pings that have no result yet.
 #[derive(Default)]
-pub struct Pings {
+pub(crate) struct Pings {
     pending: Vec<PendingPing>,
     /// Ticket of the latest ping.
     latest: u64,

@@ -33,7 +33,7 @@ use wire::{Dependence, NodeId, Ports};
 
 /// State of the search for a direct path to one peer.
 #[derive(Default)]
-pub struct Punching {
+pub(crate) struct Punching {
     pub escalation: Escalation,
     state: PunchingState,
     relayed_since: Option<(Instant, u64)>,

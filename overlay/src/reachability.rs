@@ -26,7 +26,7 @@ const OPERATOR: BlockSize = BlockSize::new(16, 32);
 
 /// Observations of our own reachability.
 #[derive(Debug, Default)]
-pub struct Reachability {
+pub(crate) struct Reachability {
     /// Our external addresses, as other nodes report them.
     pub seen: Observations,
     /// The latest address that each member reported.
@@ -111,7 +111,7 @@ impl Reachability {
     }
 
     /// An address that is routed on the internet, of an interface or from the configuration.
-    pub fn public_ipv4(&self) -> Option<IpAddr> {
+    pub(crate) fn public_ipv4(&self) -> Option<IpAddr> {
         let public = self.local.iter().find(|own| own.is_public_ipv4())?;
         Some(public.socket_address().ip())
     }
@@ -125,7 +125,7 @@ impl Reachability {
     }
 
     /// Whether the machine has lost an address since a peer last answered.
-    pub fn has_moved(&self) -> bool {
+    pub(crate) fn has_moved(&self) -> bool {
         let mut earlier = self.local_at_contact.iter();
         earlier.any(|address| !self.local.contains(address))
     }
@@ -139,7 +139,7 @@ impl Reachability {
 
     /// Whether a node is on our side of the NAT. It can reach us, but that says nothing about nodes
     /// outside.
-    pub fn is_neighbour(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_neighbour(&self, ip: IpAddr) -> bool {
         let segment_of = |ip: IpAddr| BlockSize::SEGMENT.block_of(ip);
         self.local
             .iter()

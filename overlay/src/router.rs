@@ -1,4 +1,4 @@
-//! Routes inputs and results between the components of peering. The decisions are theirs.
+//! Routes inputs and results between the parts of peering. The decisions are theirs.
 
 use super::{
     Calls, Circuits, ConnectionManager, Context, DiscoveredPeers, Discovery, Initiator,
@@ -30,7 +30,7 @@ use wire::record::LighthouseAccess;
 use wire::{Candidate, Dependence, NodeId};
 
 impl Parts {
-    pub fn new(params: &Params<'_>, random: &mut Random, now: Instant) -> Self {
+    pub(crate) fn new(params: &Params<'_>, random: &mut Random, now: Instant) -> Self {
         Self {
             roster: Roster::new(params.mtu_max),
             responder: Responder::new(params, random, now),
@@ -120,7 +120,7 @@ impl Parts {
     }
 
     /// Updates the addresses of this machine's interfaces. Call it whenever they may have changed.
-    pub fn handle_candidates(
+    pub(crate) fn handle_candidates(
         &mut self,
         candidates: Vec<Candidate>,
         context: &mut Context<'_>,
@@ -139,13 +139,18 @@ impl Parts {
     }
 
     /// Sets whether this machine is on a metered link, where it relays for nobody.
-    pub fn handle_metered(&mut self, is_metered: bool, transport: &mut Transport, now: Instant) {
+    pub(crate) fn handle_metered(
+        &mut self,
+        is_metered: bool,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         self.relay.set_metered(is_metered, transport, now);
         self.link_states.handle_change(&mut transport.peers, now);
         steps::wake_connected(transport, |_| true);
     }
 
-    /// Passes the prober's changes to the components that advertise them. Call it after each input
+    /// Passes the prober's changes to the parts that advertise them. Call it after each input
     /// of the prober.
     pub(crate) fn route_changes(&mut self, context: &mut Context<'_>, now: Instant) {
         let changes = self.prober.take_changes();
@@ -181,7 +186,7 @@ impl Parts {
     }
 
     /// Handles an event from the DHT.
-    pub fn handle_dht(&mut self, event: DhtEvent, context: &mut Context<'_>, now: Instant) {
+    pub(crate) fn handle_dht(&mut self, event: DhtEvent, context: &mut Context<'_>, now: Instant) {
         let reachability = self.prober.reachability();
         let topology = self.link_states.topology();
         let situation = self.discovery.situation(reachability, topology);
@@ -214,7 +219,7 @@ impl Parts {
     }
 
     /// Handles a report of our address from a STUN server or a DHT node.
-    pub fn handle_observation(
+    pub(crate) fn handle_observation(
         &mut self,
         server: SocketAddr,
         observed: SocketAddr,
@@ -362,7 +367,12 @@ impl Parts {
     }
 
     /// A stream was closed.
-    pub fn handle_stream_closed(&mut self, number: u32, transport: &mut Transport, now: Instant) {
+    pub(crate) fn handle_stream_closed(
+        &mut self,
+        number: u32,
+        transport: &mut Transport,
+        now: Instant,
+    ) {
         for node in self.streams.handle_closed(number, &mut transport.peers) {
             self.path_gone(node, transport, now);
         }
@@ -370,7 +380,7 @@ impl Parts {
 
     /// The machine reaches the internet in another way now. Gives up the paths that are no longer
     /// allowed.
-    pub fn handle_uplink_change(
+    pub(crate) fn handle_uplink_change(
         &mut self,
         is_allowed: &dyn Fn(Remote) -> bool,
         transport: &mut Transport,

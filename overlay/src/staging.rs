@@ -19,7 +19,7 @@ pub(crate) struct Staging {
 impl Staging {
     /// Handles a packet that a worker could not send: the peer at this position of the tables had
     /// no session, or its budget was used up.
-    pub fn handle_packet(
+    pub(crate) fn handle_packet(
         &mut self,
         position: Option<usize>,
         packet: Vec<u8>,

@@ -46,7 +46,7 @@ struct Dialability {
 
 /// State of our streams.
 #[derive(Debug)]
-pub struct Streams {
+pub(crate) struct Streams {
     /// Whether this host can open streams.
     is_enabled: bool,
     next_dial: Instant,
@@ -317,7 +317,7 @@ impl Streams {
 
 /// Whether nothing shows that we get beyond our own network: we reach no anchor, and no peer over a
 /// stream.
-pub fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
+pub(crate) fn is_cut_off(peers: &Peers, topology: &Topology) -> bool {
     !peers
         .connected()
         .any(|peer| topology.is_anchor(&peer.node) || uses_stream(peer))

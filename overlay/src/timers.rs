@@ -13,7 +13,7 @@ use wire::control::Message;
 
 impl Parts {
     /// The next deadline and its reason.
-    pub fn deadline(
+    pub(crate) fn deadline(
         &mut self,
         context: &mut Context<'_>,
         now: Instant,

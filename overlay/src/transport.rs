@@ -1,6 +1,6 @@
 //! Sends datagrams and control messages, directly or over a circuit.
 //!
-//! This is the only state that all components of peering share: sending needs the session and path
+//! This is the only state that all parts of peering share: sending needs the session and path
 //! of a peer, the first hop of a circuit, and the queue of outputs.
 
 use super::PeeringOutput;
@@ -22,7 +22,7 @@ use wire::{NodeId, cbor};
 
 /// The tables that sending needs, and the queue of outputs.
 #[derive(Default)]
-pub struct Transport {
+pub(crate) struct Transport {
     /// All peers.
     pub(crate) peers: Peers,
     /// All circuits. Only the module `circuit` can add or remove them.
@@ -37,7 +37,7 @@ pub struct Transport {
 
 impl Transport {
     /// Returns the next action. Call it after each input, until there is none.
-    pub fn poll_output(&mut self) -> Option<PeeringOutput> {
+    pub(crate) fn poll_output(&mut self) -> Option<PeeringOutput> {
         self.outputs.pop_front()
     }
 
@@ -65,7 +65,7 @@ impl Transport {
     }
 
     /// Traffic that this node has sent on its own account, by kind.
-    pub fn sent(&self) -> &TrafficStats {
+    pub(crate) fn sent(&self) -> &TrafficStats {
         &self.sent
     }
 

@@ -563,7 +563,7 @@ fn an_exit_shares_its_rate_between_users_and_not_connections() {
     });
     println!("{rates:.1?} Mbit/s");
     let total = rates[0] + rates[1];
-    // A busy machine forwards less. `node::node::tests::exit_share` checks that the whole rate
+    // A busy machine forwards less. The scenario `exit_share` checks that the whole rate
     // is used.
     assert!(total < RATE_MBIT * 1.2, "{rates:?} Mbit/s");
     assert!(

@@ -51,7 +51,7 @@ pub(super) fn outbound(tables: &Tables, from: Port, offload: Offload, bytes: &[u
     Outbound::Broadcast
 }
 
-/// Encrypts a packet of [`node::Output::Broadcast`] for the peer at a position. It is sent whole
+/// Encrypts a packet of `Output::Broadcast` for the peer at a position. It is sent whole
 /// even if the path is too narrow, because no ICMP error could make its sender shorten it.
 ///
 /// # Errors

@@ -112,7 +112,7 @@ impl Default for Relayed {
 
 impl Relayed {
     /// Counts a datagram. Returns false if it is a duplicate of a recent one.
-    pub(crate) fn note(&self, mark: Option<u64>, length: usize) -> bool {
+    pub fn note(&self, mark: Option<u64>, length: usize) -> bool {
         self.bytes.fetch_add(length as u64, Relaxed);
         let Some(mark) = mark else { return true };
         self.marks[mark as usize % MARKS].swap(mark, Relaxed) != mark

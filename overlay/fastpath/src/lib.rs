@@ -1,5 +1,5 @@
 //! The fast path: how workers process packets and datagrams, over one snapshot of
-//! [`crate::tables::Tables`].
+//! [`Tables`].
 //!
 //! ```text
 //! outbound   packet → parse → source behind its port? → route → session → fit, segment, encrypt in place → batch of datagrams
@@ -116,7 +116,7 @@ pub enum Outbound {
     /// budget. Without a position, a member that is not a peer may own it. Pass the packet to the
     /// Node, see [`whole_packets`].
     Stage(Option<usize>),
-    /// A broadcast or multicast packet. Pass it to [`node::BroadcastCommands::handle_broadcast`],
+    /// A broadcast or multicast packet. Pass it to `Node::handle_broadcast`,
     /// see [`whole_packets`].
     Broadcast,
     /// The packet leaves through this port: see [`for_guest`] if it is a guest's.

@@ -65,7 +65,7 @@ pub const ENROLMENTS_PER_SOURCE: u32 = ENROLMENTS_PER_INVITE / 2;
 /// thousands of records.
 pub const CONTROL_PER_SECOND: u32 = 4096;
 
-/// Number of packets per peer and [`REJECTION_INTERVAL`] that get an answer when the policy rejects
+/// Number of packets per peer and `REJECTION_INTERVAL` that get an answer when the policy rejects
 /// them: more than a browser's parallel connections, and far less than a port scan (RFC 4443
 /// section 2.4 f).
 pub const REJECTIONS_MAX: u32 = 100;

@@ -204,7 +204,7 @@ pub enum Port {
     Host,
     /// The tunnel or device of the guest at this position.
     Guest(u32),
-    /// The device of a wire, by the number from [`node::PeeringCommands::open_vwire`]. No address
+    /// The device of a wire, by the number from `PeeringCommands::open_vwire`. No address
     /// is behind it.
     Vwire(u32),
 }

@@ -101,7 +101,7 @@ struct IdentityForm {
 }
 
 impl Identity {
-    /// Encodes [`StateFile::Identity`].
+    /// Encodes [`component::state::StateFile::Identity`].
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let form = IdentityForm {
@@ -116,7 +116,7 @@ impl Identity {
         encode(&form)
     }
 
-    /// Decodes [`StateFile::Identity`].
+    /// Decodes [`component::state::StateFile::Identity`].
     ///
     /// # Errors
     /// [`StateError::Malformed`].

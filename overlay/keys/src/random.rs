@@ -27,7 +27,7 @@ impl Random {
         self.0 = ChaCha20Rng::from_rng(&mut self.0);
     }
 
-    /// Like [`Random::fill`], for a new array.
+    /// Like `Random::fill`, for a new array.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
         self.fill(&mut bytes);

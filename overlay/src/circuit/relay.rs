@@ -91,7 +91,7 @@ impl Relay {
     }
 
     /// Whether this node relays for others.
-    pub fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.params.enabled && !self.is_metered
     }
 

@@ -28,7 +28,7 @@ use wire::{Candidate, Chain, NetworkSecret, NodeId, Revision, Revisions};
 const TIMESTAMP_MS_BITS: u32 = 42;
 
 /// The terms that our initiations offer.
-pub struct Initiator {
+pub(crate) struct Initiator {
     /// Ciphers that are fast on this machine, best first.
     suites: Vec<Suite>,
     /// The protocol revisions that this node speaks.

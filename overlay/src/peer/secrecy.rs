@@ -4,7 +4,7 @@
 //! They are part of the pre-shared key of later handshakes. An attacker who records all traffic now
 //! and can break X25519 in the future still lacks them. They are never written to disk: after a
 //! restart, the first session does without one, and another exchange follows.
-//! `node/peering/secrecy.rs` decides when they are exchanged and used.
+//! `crate::secrecy` decides when they are exchanged and used.
 //!
 //! An attacker on the path can drop the exchange. It must gain nothing by that, so no packet is
 //! sent in a session without a secret.

@@ -148,12 +148,12 @@ impl Prober {
     }
 
     /// Sets the local addresses from which this machine sends to the internet.
-    pub fn handle_sources(&mut self, sources: Vec<Candidate>) {
+    pub(crate) fn handle_sources(&mut self, sources: Vec<Candidate>) {
         self.reachability.sources = sources;
     }
 
     /// Sets the external addresses that a router forwards to us.
-    pub fn handle_port_mapping(
+    pub(crate) fn handle_port_mapping(
         &mut self,
         external: Vec<Candidate>,
         context: &mut Context<'_>,
@@ -165,13 +165,13 @@ impl Prober {
 
     /// Sets whether IPv6 is switched off on this host. Other nodes then do not use our IPv6 mesh
     /// address.
-    pub fn handle_ipv4_only(&mut self, is_ipv4_only: bool) {
+    pub(crate) fn handle_ipv4_only(&mut self, is_ipv4_only: bool) {
         self.reachability.is_ipv4_only = is_ipv4_only;
         self.changes.link_state = true;
     }
 
     /// Sets the TCP port on which this host accepts datagrams in WebSockets.
-    pub fn handle_stream_port(&mut self, port: Option<u16>) {
+    pub(crate) fn handle_stream_port(&mut self, port: Option<u16>) {
         self.reachability.stream_port = port;
         self.changes.link_state = true;
     }

@@ -20,7 +20,7 @@ use wire::{Claims, Name, NodeId};
 
 /// All machines and subnets, without services. A node whose name belongs to another is left out
 /// until it has a new one.
-pub fn inventory(
+pub(crate) fn inventory(
     members: &Members,
     naming: &Naming,
     files: &PolicyFiles,

@@ -5,8 +5,8 @@
 //! handle_inventory, handle_rego ───────────────────┴─▶ filter_for(peer)
 //! ```
 //!
-//! `commands` and `dns` change the policy, `reports` tells admins which one each machine applies,
-//! and `inbound` keeps the owner's own filter.
+//! `versions` prepares an admin's changes, and `reports` tells admins which policy each machine
+//! applies. `inbound` keeps the owner's own filter, and `broadcast` chooses who gets a broadcast.
 //!
 //! A missing policy **must never** open the node. The number of the latest version is stored with
 //! the membership, and a joiner gets it with its credential. While the ledger has only older

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// See [`REJECTIONS_MAX`].
+/// See `REJECTIONS_MAX`.
 pub const REJECTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Every version of the policy whose number is a multiple of this has all files. The others have
 /// only their changes, so this limits the work of reading one.

@@ -80,7 +80,7 @@ impl<'a> AccessQueries<'a> {
         Ok(files::guest_tags(&files, &guest.name, &guest.addresses()))
     }
 
-    /// The machines and subnets that rules can name; [`access::add_service`] adds services.
+    /// The machines and subnets that rules can name; [`crate::add_service`] adds services.
     #[must_use]
     pub fn inventory(self) -> Inventory {
         let files = self.policy().files.clone().unwrap_or_default();
@@ -118,8 +118,8 @@ impl<'a> AccessQueries<'a> {
     }
 
     /// The compiled policy, for [`Table::grants`]. It changes only with an
-    /// [`crate::Output::Publish`] or [`crate::Output::Zone`]. In a network without a policy, each
-    /// call before [`AccessCommands::keep_policy_table`] may compile a table with the default grants.
+    /// `Output::Publish` or `Output::Zone`. In a network without a policy, each
+    /// call before `AccessCommands::keep_policy_table` may compile a table with the default grants.
     #[must_use]
     pub fn policy_table(self) -> Arc<Table> {
         let compile = || {

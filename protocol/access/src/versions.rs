@@ -22,7 +22,7 @@ impl<'a> AccessQueries<'a> {
         }
     }
 
-    /// Makes the checks of [`AccessCommands::sign_document`], except for that of the role. Returns
+    /// Makes the checks of `AccessCommands::sign_document`, except for that of the role. Returns
     /// whether these files need a new version.
     ///
     /// # Errors

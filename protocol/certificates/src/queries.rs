@@ -28,7 +28,7 @@ impl<'a> CertificatesQueries<'a> {
     }
 
     /// The zone of the certificates, such as `home.internal`; empty before
-    /// [`crate::commands::certificates::CertificatesCommands::start_certificates`].
+    /// `CertificatesCommands::start_certificates`.
     #[must_use]
     pub fn certificate_zone(self) -> &'a str {
         self.certificates
@@ -70,7 +70,7 @@ impl<'a> CertificatesQueries<'a> {
     }
 
     /// The CA's certificate in DER. The root key has signed it, and it permits only
-    /// [`crate::commands::certificates::CertificatesQueries::certificate_zone`].
+    /// [`crate::CertificatesQueries::certificate_zone`].
     ///
     /// # Errors
     /// The reason why this node does not have it.

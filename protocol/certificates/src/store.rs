@@ -23,7 +23,7 @@ pub struct Certificate {
     pub expires_s: u64,
 }
 
-/// The content of [`component::state::StateFile::Certificates`]. It has no secrets, because all keys
+/// The content of `StateFile::Certificates`. It has no secrets, because all keys
 /// are derived.
 #[derive(Debug, Clone, Default, Encode, Decode)]
 pub struct SavedCertificates {
@@ -73,7 +73,7 @@ pub(super) fn intermediate_days(intermediate: &Signed) -> Range<u32> {
 }
 
 /// The certificates of one zone.
-pub struct Store {
+pub(crate) struct Store {
     /// Such as `home.internal`.
     pub zone: String,
     pub saved: SavedCertificates,
@@ -194,7 +194,7 @@ impl Store {
     }
 
     /// The latest certificate of a name, even if it has expired.
-    pub fn certificate(&self, name: &Name) -> Option<Certificate> {
+    pub(crate) fn certificate(&self, name: &Name) -> Option<Certificate> {
         self.assemble(name, self.leaf(name)?)
     }
 
@@ -204,7 +204,7 @@ impl Store {
     }
 
     /// The CA's certificate in DER.
-    pub fn authority(&self) -> Option<Vec<u8>> {
+    pub(crate) fn authority(&self) -> Option<Vec<u8>> {
         x509::verify_authority(&self.root, &self.zone, self.saved.authority.as_ref()?)
     }
 

@@ -42,6 +42,6 @@ pub enum Event {
     NameLost(Name, NodeId, Name),
     /// Such a name now belongs to us.
     NameWon(Name),
-    /// This name has a new certificate; see [`node::CertificatesQueries::certificate`].
+    /// This name has a new certificate; see `CertificatesQueries::certificate`.
     Certified(Name),
 }

@@ -104,7 +104,7 @@ pub fn decode<T: Encode<()> + for<'b> Decode<'b, ()>>(bytes: &[u8]) -> Result<Ve
     Ok(cbor::decode(bytes)?)
 }
 
-/// Carries out an [`node::Output::Persist`] on content in memory. Returns false, and changes
+/// Carries out an `Output::Persist` on content in memory. Returns false, and changes
 /// nothing, if the bytes continue other content.
 #[must_use]
 pub fn write_at(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) -> bool {

@@ -98,7 +98,7 @@ impl AppRecords {
     }
 
     /// Whether all existing records with this name are here. If not,
-    /// [`node::DirectoryCommands::find_record`] fetches them.
+    /// [`crate::DirectoryCommands::find_record`] fetches them.
     #[must_use]
     pub fn is_complete_for(&self, name: &AppRecordName) -> bool {
         self.known.covers(ShardKey::of_name(name.as_str())) || self.found.contains(name)

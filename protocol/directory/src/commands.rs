@@ -140,7 +140,7 @@ impl DirectoryCommands<'_> {
     }
 
     /// Looks up a service name, here or at members that hold its shard. The result is
-    /// [`crate::Output::Found`], after at most two seconds. Returns false if too many lookups are
+    /// [`crate::DirectoryOutput::Found`], after at most two seconds. Returns false if too many lookups are
     /// in progress; there is no result then.
     pub fn find(&mut self, name: &Name, now: Instant) -> bool {
         self.with(|directory, context| directory.find(name, context, now), now)
@@ -181,14 +181,14 @@ impl DirectoryQueries<'_> {
     }
 
     /// The application records that this node holds. Changes arrive as
-    /// [`crate::Output::AppRecords`].
+    /// [`crate::DirectoryOutput::AppRecords`].
     #[must_use]
     pub fn app_records(self) -> Arc<AppRecords> {
         self.directory.app_records().clone()
     }
 
-    /// Whether [`crate::commands::directory::DirectoryQueries::app_records`] contains all changes so far. If not,
-    /// [`crate::Output::AppRecords`] follows soon.
+    /// Whether [`crate::DirectoryQueries::app_records`] contains all changes so far. If not,
+    /// [`crate::DirectoryOutput::AppRecords`] follows soon.
     #[must_use]
     pub fn has_current_app_records(self) -> bool {
         self.directory.has_current_app_records()

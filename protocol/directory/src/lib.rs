@@ -21,8 +21,7 @@
 //!   edge of the gossip.
 //!
 //! The directory reads the content of a record only to decide how to store and forward it. The
-//! other components apply it. It must not call them: [`Context`] contains everything that it reads
-//! from them.
+//! other components apply it. [`Context`] contains everything that it reads from them.
 
 mod app_record;
 mod app_records;
@@ -151,7 +150,7 @@ pub enum DirectoryOutput {
     Agreed,
     /// A lookup of a service name has ended.
     LookedUp(Name),
-    /// The result of [`Directory::find`]. It is not answered if no replica of the name's shard has
+    /// The result of `Directory::find`. It is not answered if no replica of the name's shard has
     /// answered.
     Found { name: Name, is_answered: bool },
     /// A new snapshot of the application records that we hold.

@@ -264,7 +264,7 @@ impl Joiner {
     }
 
     /// The path of the answer, if a hole punch has opened it. The Node must continue there, with
-    /// [`node::PeeringCommands::handle_enrolment_path`].
+    /// `PeeringCommands::handle_enrolment_path`.
     #[must_use]
     pub fn punched_path(&self) -> Option<Remote> {
         let opened = self.rendezvous.as_ref()?.paths();

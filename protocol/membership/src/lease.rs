@@ -35,7 +35,8 @@ impl Membership {
         self.members.own().roles.is_public()
     }
 
-    pub(crate) fn is_renewing(&self) -> bool {
+    /// Whether this public member is renewing its lease.
+    pub fn is_renewing(&self) -> bool {
         self.lease.attempt.is_some()
     }
 

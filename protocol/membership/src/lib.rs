@@ -5,6 +5,8 @@
 //! poll_output ─▶ messages to send, records to publish, files to write, changes
 //! ```
 //!
+//! * `members` is the result that all components read. `commands` has the public functions.
+//! * `joiner` is a new machine's side of an enrolment, and `log` describes decisions to people.
 //! * `entries` writes and exchanges entries, and `legacy` takes over the decisions from before the ledger.
 //!   `doubt` recovers from entries that were lost on disk.
 //! * `status` decides who gets a session, and `waiting` lists those that need an approval.
@@ -18,8 +20,7 @@
 //! * In an open network, `admission` admits machines with the link, `link_relay` helps them, and
 //!   `lease` keeps them members. A `login` takes the same way.
 //!
-//! Membership must not call the other components: [`Context`] contains everything that it reads
-//! from them.
+//! [`View`] contains everything that membership reads from the other components.
 
 mod admission;
 mod commands;
@@ -130,7 +131,7 @@ pub enum MembershipOutput {
     NeedSession(NodeId),
     /// Sign a record with the next sequence and publish it.
     Publish { content: Box<Content>, key: Key },
-    /// Verify these proofs; see [`node::Output::Proofs`].
+    /// Verify these proofs; see `Output::Proofs`.
     Proofs(Vec<ByteVec>),
     /// Write this state file now.
     Write(StateFile),
@@ -275,7 +276,8 @@ impl Membership {
         &self.invites
     }
 
-    pub(crate) fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
+    /// An invite that this node has issued.
+    pub fn issued(&self, id: &InviteId) -> Option<&IssuedInvite> {
         self.invites.iter().find(|issued| issued.id == *id)
     }
 

@@ -65,7 +65,8 @@ pub enum Asker {
 }
 
 impl Log {
-    pub(crate) fn of(members: &Members) -> Self {
+    /// The log of all decisions that these members know.
+    pub fn of(members: &Members) -> Self {
         let history = members.ledger.history();
         let versions = History::new(members.ledger.verdict().versions.clone());
         let mut reader = Reader::new(members, &versions);

@@ -28,7 +28,7 @@ pub(crate) use self::founding::serial;
 use self::index::Index;
 pub use self::index::Property;
 pub(crate) use self::invites::is_remembered;
-pub use self::invites::may_admit;
+pub(crate) use self::invites::may_admit;
 pub use self::invites::seconds_left;
 use self::legacy::HeldLegacy;
 pub use self::open::has_lease_ended;
@@ -130,7 +130,7 @@ impl Members {
 
 /// Changes.
 impl Members {
-    pub(crate) fn new(network: Network, stored: &StoredLedger, legacy: Legacy) -> Self {
+    pub fn new(network: Network, stored: &StoredLedger, legacy: Legacy) -> Self {
         let chain = network.chain.clone();
         let mut members = Self {
             ledger: network.restore_ledger(stored),

@@ -53,7 +53,7 @@ impl InviteRequest {
     }
 }
 
-/// The result of [`Node::dismiss`].
+/// The result of [`crate::MembershipCommands::dismiss`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dismissal {
     /// The number of decisions.

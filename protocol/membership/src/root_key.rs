@@ -70,7 +70,7 @@ impl Membership {
             .ok_or(CommandError::NotRoot)
     }
 
-    /// Like [`Membership::root_key`], but also for a moment after the command that has lent it.
+    /// Like `Membership::root_key`, but also for a moment after the command that has lent it.
     pub fn root_key_for_duties(&self, now: Instant) -> Option<&SigningKey> {
         let kept = self.loans.for_duties.as_ref();
         let kept = kept.filter(|(_, until)| now < *until && !self.is_revoked);

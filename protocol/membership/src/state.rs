@@ -14,7 +14,7 @@ use wire::invite::InviteRole;
 use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, cbor};
 use zeroize::Zeroizing;
 
-/// The size of [`StateFile::Ledger`] for a full ledger, in bytes: its entries, a third more for
+/// The size of [`component::state::StateFile::Ledger`] for a full ledger, in bytes: its entries, a third more for
 /// those of the root key, and a margin for the three bytes that precede each.
 pub const LEDGER_FILE_SIZE_MAX: usize = ledger::limits::LEDGER_SIZE_MAX / 2 * 3;
 
@@ -83,7 +83,7 @@ impl Network {
         Ledger::restore(crate::members::scope_of(&self.chain), stored)
     }
 
-    /// Encodes [`StateFile::Network`].
+    /// Encodes [`component::state::StateFile::Network`].
     #[must_use]
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let earlier = self.secrets.earlier();
@@ -106,7 +106,7 @@ impl Network {
         encode(&form)
     }
 
-    /// Decodes [`StateFile::Network`] of the node with this identity.
+    /// Decodes [`component::state::StateFile::Network`] of the node with this identity.
     ///
     /// # Errors
     /// [`StateError`].
@@ -238,7 +238,7 @@ impl IssuedInvite {
     }
 }
 
-/// Decodes [`StateFile::Ledger`], without a copy of its bytes.
+/// Decodes [`component::state::StateFile::Ledger`], without a copy of its bytes.
 ///
 /// # Errors
 /// [`StateError::Malformed`].

@@ -15,7 +15,7 @@ use crate::limits::{REFUSED_MEMORY, REFUSED_REMEMBERED_MAX};
 use crate::members::Objection;
 
 /// A machine that waits for an approval.
-pub struct Waiting {
+pub(crate) struct Waiting {
     /// The admission that it claims.
     pub admission: Admission,
     pub cause: VoidCause,

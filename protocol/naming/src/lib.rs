@@ -14,11 +14,10 @@
 //! * `routes` chooses the router of each subnet and the exit, `exit_budgets` divides the rate of
 //!   this exit.
 //! * `reservations` derives the names that not every member may claim.
-//! * `commands`, `guest_removal` and `whois` contain the public functions.
+//! * `queries` and `whois` contain the public queries, and `view` the facts that lower crates read.
 //! * `steps` does the work that has a deadline.
 //!
-//! Naming **must never** change the state of another component: [`Context`] contains everything
-//! that it reads.
+//! [`Context`] contains everything that naming reads from the other components.
 
 mod attesting;
 mod exit_budgets;

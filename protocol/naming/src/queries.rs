@@ -62,7 +62,7 @@ impl<'a> NamingQueries<'a> {
         self.naming.name_status(name)
     }
 
-    /// The current zone. Changes arrive as [`crate::Output::Zone`].
+    /// The current zone. Changes arrive as `Output::Zone`.
     #[must_use]
     pub fn zone(self) -> Arc<Zone> {
         self.naming.zone().clone()
@@ -111,7 +111,7 @@ impl NamingQueries<'_> {
 /// Subnet routes and exits.
 impl NamingQueries<'_> {
     /// The addresses that the network has on this machine. They change with
-    /// [`crate::commands::naming::NamingCommands::handle_host_networks`] and [`crate::Output::Addresses`].
+    /// `NamingCommands::handle_host_networks` and `Output::Addresses`.
     #[must_use]
     pub fn host_addresses(self) -> HostAddresses {
         self.naming.host_addresses(self.membership.claims())

@@ -30,7 +30,7 @@ pub struct NameReservation {
 
 /// The inputs of the current reservations.
 #[derive(Default)]
-pub struct Inputs {
+pub(crate) struct Inputs {
     requests: Vec<NameReservation>,
     /// `None` after a change of the requests.
     table: Option<Arc<Table>>,

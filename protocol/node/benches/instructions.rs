@@ -1,7 +1,7 @@
 //! Counts the instructions of the fast path with valgrind's callgrind. The count does not depend on
 //! the machine's load, so it shows regressions of a few per cent that a clock would miss.
 //!
-//! `cargo bench -p hopmesh-overlay --bench instructions` compares the counts with
+//! `cargo bench -p hopmesh-node --bench instructions` compares the counts with
 //! `instructions.txt`, and fails if one is more than [`TOLERANCE_PERCENT`] higher. With
 //! `-- --write`, it updates that file. The counts are valid for one compiler and one version of
 //! each dependency, which the repository pins. For each line, this program runs itself twice, with

@@ -234,7 +234,7 @@ impl Node {
         }
     }
 
-    /// Adds the guest of a request from [`UserCommands::poll_hosting`], and answers its user. `offer`
+    /// Adds the guest of a request from [`crate::UserCommands::poll_hosting`], and answers its user. `offer`
     /// is what the guest needs to know about this machine, or why the machine's owner refuses.
     pub fn host_guest(
         &mut self,
@@ -251,7 +251,7 @@ impl Node {
         self.users_mut().answer_request(id, result, now);
     }
 
-    /// Handles a result of a task from [`UserCommands::poll_task`].
+    /// Handles a result of a task from [`crate::UserCommands::poll_task`].
     pub fn handle_login_outcome(&mut self, ticket: u64, outcome: LoginOutcome, now: Instant) {
         let admins = self.users().other_admins_of(ticket);
         let offline = self.presence().offline_among(&admins, now);

@@ -58,7 +58,7 @@ pub enum Output {
     Zone(Arc<Zone>),
     /// The application records that we hold, after a possible change.
     AppRecords(Arc<AppRecords>),
-    /// The result of [`crate::commands::directory::DirectoryCommands::find`].
+    /// The result of [`crate::DirectoryCommands::find`].
     Found {
         /// The name.
         name: Name,
@@ -66,7 +66,7 @@ pub enum Output {
         /// of its shard has answered.
         zone: Option<Arc<Zone>>,
     },
-    /// Verify these proofs of decisions from before the ledger, with [`super::Node::extend_legacy`].
+    /// Verify these proofs of decisions from before the ledger, with [`crate::MembershipCommands::extend_legacy`].
     Proofs(Vec<minicbor::bytes::ByteVec>),
     /// A state change, for the log.
     Event(Event),

@@ -90,7 +90,7 @@ impl Sightings {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Presence {
     /// `None` for a guest whose host is online, but too old to report its guests, and for most
-    /// machines of a large network until [`crate::commands::directory::DirectoryCommands::survey`] has returned true.
+    /// machines of a large network until `DirectoryCommands::survey` has returned true.
     pub is_online: Option<bool>,
     /// When it was last online, in seconds since 1970; `None` if we do not know of any such time.
     pub last_seen_s: Option<u64>,

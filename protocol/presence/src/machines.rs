@@ -160,8 +160,8 @@ impl PresenceQueries<'_> {
         machines
     }
 
-    /// The IPv6 mesh address of a node or guest; see [`crate::Node::select`] and
-    /// [`crate::commands::naming::NamingQueries::select_guest`].
+    /// The IPv6 mesh address of a node or guest; see `MembershipQueries::select` and
+    /// `MembershipQueries::select_guest`.
     ///
     /// # Errors
     /// [`CommandError`] if no machine matches, or several do.

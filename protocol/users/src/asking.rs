@@ -76,7 +76,7 @@ impl Question {
 
 impl UserCommands<'_> {
     /// Sends a request to an admin, or to the host that it names. Returns the ticket of its
-    /// [`Output::Answered`], which comes within [`USER_REQUEST_TIMEOUT`].
+    /// [`UsersOutput::Answered`], which comes within [`USER_REQUEST_TIMEOUT`].
     ///
     /// # Errors
     /// [`CommandError`] if this machine may ask nothing now.

@@ -42,7 +42,7 @@ pub const SPENT_TOKEN_RECORDS: u64 = 64;
 pub const USER_ENTRIES_MAX: usize = 100;
 /// See [`USER_ENTRIES_MAX`], in seconds.
 pub const USER_REQUEST_PERIOD_S: u64 = 30 * 24 * 3600;
-/// Users cannot take this many of an admin's [`super::INVITES_MAX`] invites.
+/// Users cannot take this many of an admin's `INVITES_MAX` invites.
 pub const INVITES_KEPT_FOR_COMMANDS: usize = 100;
 /// Requests of one user that a node looks at: those of a few commands, with their repetitions.
 pub const USER_REQUEST_RATE: Rate = Rate::per_second(4, 32);

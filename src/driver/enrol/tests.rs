@@ -49,7 +49,10 @@ impl Issuer {
             owner: None,
             workload: None,
         };
-        let invite = node.invite(&request, clock::now()).unwrap();
+        let invite = node
+            .membership_mut()
+            .invite(&request, clock::now())
+            .unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
             let stop = stop.clone();

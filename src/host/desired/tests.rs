@@ -214,7 +214,7 @@ async fn the_routes_to_the_exit_return_if_the_kill_switch_cannot_open() {
         },
     };
     let mut node = crate::driver::enrol::tests::node(1);
-    let mut manager = HostManager::new(guarded, node.claims(), params);
+    let mut manager = HostManager::new(guarded, node.membership().claims(), params);
     let (done, outcome) = tokio::sync::oneshot::channel();
     manager.use_exit(None, false, done, &node).unwrap();
     while manager.apply(&mut node, &directory).await.is_some() {}

@@ -333,7 +333,13 @@ fn leaves_reach_a_machine_that_joins_while_the_admin_is_off() {
     world.start(ADMIN);
     run(&mut world, DISPLACEMENT_TIME);
     let id = world.machines()[NEWCOMER].id();
-    assert!(node(&world, ADMIN).ledger().machine_of(&id).is_some());
+    assert!(
+        node(&world, ADMIN)
+            .membership()
+            .ledger()
+            .machine_of(&id)
+            .is_some()
+    );
     assert_quiet(&mut world);
 }
 

@@ -41,7 +41,7 @@ fn all_join_at_once(count: usize) {
 
     // A machine is in when it has the entry that admits it, and all earlier ones.
     let is_in = |machine: &sim::Machine| {
-        let ledger = machine.node().map(Node::ledger);
+        let ledger = machine.node().map(|node| node.membership().ledger());
         ledger.is_some_and(|ledger| ledger.has_machine(&machine.id()))
     };
     let outside = |world: &World| world.machines().iter().filter(|it| !is_in(it)).count();

@@ -160,13 +160,16 @@ fn administer(world: &mut World, round: u32) {
         });
     } else {
         command(world, |node, now| {
-            node.rename(Some(&selector), name("host", round), now)
+            node.membership_mut()
+                .rename(Some(&selector), name("host", round), now)
         });
     }
 
     if let Some(earlier) = round.checked_sub(STAY_ROUNDS) {
         let selector = identity_of(earlier).node().to_string();
-        command(world, |node, now| node.revoke(&selector, now));
+        command(world, |node, now| {
+            node.membership_mut().revoke(&selector, now)
+        });
     }
 }
 
@@ -194,7 +197,7 @@ fn footprint(world: &mut World, machine: usize) -> Footprint {
     let ledger_file = files[&StateFile::Ledger].len();
     let other_files = files.values().map(Vec::len).sum::<usize>() - ledger_file;
 
-    let ledger = measured.node().unwrap().ledger();
+    let ledger = measured.node().unwrap().membership().ledger();
     let entries = ledger.len() as usize;
     let copy = replay(ledger);
     let ledger_heap = freed_by(|| drop(copy));

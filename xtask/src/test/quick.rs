@@ -72,7 +72,7 @@ mod tests {
     fn files_belong_to_the_nearest_package() {
         let root = checkout();
         let files = [
-            "overlay/src/node/clock.rs",
+            "overlay/src/peer/sessions.rs",
             "overlay/src/lib.rs",
             "src/dns/mod.rs",
             "README.md",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::metrics::tests::node;
+use node::Node;
 
 fn vwires() -> Vwires {
     Vwires::new(Arc::new(Devices::new(1).unwrap()))
@@ -15,7 +16,7 @@ fn terms(node: &Node, id: &str, number: u32, owner: Owner) -> Terms {
         id: id.to_owned(),
         role: api::WireRole::Client.into(),
         service: id.to_owned(),
-        peer_id: node.claims().node.to_string(),
+        peer_id: node.membership().claims().node.to_string(),
         number,
         is_ethernet: false,
         lease_s: 10,

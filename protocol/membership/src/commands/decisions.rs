@@ -47,7 +47,7 @@ impl MembershipCommands<'_> {
         )
     }
 
-    /// Answers [`super::Output::Proofs`]. `extend` gets the present legacy and the ledger, and
+    /// Answers [`crate::MembershipOutput::Proofs`]. `extend` gets the present legacy and the ledger, and
     /// returns a legacy with the valid proofs, if any of them is new.
     pub fn extend_legacy(
         &mut self,

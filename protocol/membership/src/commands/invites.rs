@@ -11,7 +11,7 @@ use wire::endpoint::ENDPOINTS_MAX;
 use wire::{Endpoint, Invite, InviteId, Name, NodeId};
 
 impl MembershipCommands<'_> {
-    /// Creates an invite. The state file is queued as [`crate::Output::Persist`]; show the invite
+    /// Creates an invite. The state file is queued as `Output::Persist`; show the invite
     /// only after that write has succeeded. Other nodes learn of it at that time.
     ///
     /// # Errors

@@ -36,7 +36,7 @@ impl MembershipCommands<'_> {
 
     /// Renames a node, or this one if `selector` is `None`. If this requires another admin, the new
     /// name takes effect within [`crate::limits::RENAME_TIMEOUT`] or not at all: see
-    /// [`Node::name`].
+    /// [`MembershipQueries::name`].
     ///
     /// # Errors
     /// [`CommandError`]; nothing has changed then.

@@ -67,7 +67,7 @@ impl MembershipCommands<'_> {
         Ok(change)
     }
 
-    /// Removes a node from the network, and cancels [its invites](Node::invites_of).
+    /// Removes a node from the network, and cancels [its invites](MembershipQueries::invites_of).
     ///
     /// # Errors
     /// [`CommandError`]; the invites are unchanged.
@@ -108,7 +108,7 @@ impl MembershipCommands<'_> {
 }
 
 impl MembershipQueries<'_> {
-    /// Finds a node, and makes every check of [`Node::promote`].
+    /// Finds a node, and makes every check of [`MembershipCommands::promote`].
     pub fn select_promotable(self, selector: &str) -> Result<Claims, CommandError> {
         self.must_have_root_key()?;
         let claims = self.membership.select_claims(selector, self.names)?;
@@ -124,7 +124,7 @@ impl MembershipQueries<'_> {
         Ok(claims)
     }
 
-    /// Finds a node, and makes every check of [`Node::demote`].
+    /// Finds a node, and makes every check of [`MembershipCommands::demote`].
     pub fn select_demotable(self, selector: &str) -> Result<Claims, CommandError> {
         self.must_have_root_key()?;
         let claims = self.membership.select_claims(selector, self.names)?;
@@ -134,7 +134,7 @@ impl MembershipQueries<'_> {
         Ok(claims)
     }
 
-    /// Finds a node, and makes every check of [`Node::revoke`]. Changes nothing. It also finds a
+    /// Finds a node, and makes every check of [`MembershipCommands::revoke`]. Changes nothing. It also finds a
     /// former machine that has left invites or devices behind.
     ///
     /// # Errors

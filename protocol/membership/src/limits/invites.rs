@@ -13,7 +13,7 @@ pub const ADMINS_CALLED_MAX: usize = 8;
 /// Members on a LAN that handle each datagram which a joiner sends to all of them, on average.
 pub const LAN_RESPONDERS: usize = 3;
 /// Names and addresses that a member reserves for joiners: four seconds of
-/// [`super::ENROLMENTS_PER_INVITE`].
+/// `ENROLMENTS_PER_INVITE`.
 pub const OFFERS_MAX: usize = 256;
 /// A member offers one of this many of the lowest free addresses. No admin is there to settle a
 /// conflict with a member in another partition.

@@ -36,7 +36,7 @@ pub const PREFIX_PLACES_MIN: u32 = 4;
 /// Places that a /24 or /48 never exceeds: a classroom.
 pub const PREFIX_PLACES_MAX: u32 = 32;
 /// Public members that are listed as publishers, and as many as uplinks. Every node holds their
-/// records, and together they take half of [`super::PEERS_MAX`].
+/// records, and together they take half of `PEERS_MAX`.
 pub const LISTED_MAX: u32 = 1024;
 /// Publishers in one /16 or /32, per admin, so that one provider's customers cannot take all
 /// listings.
@@ -45,7 +45,7 @@ pub const PREFIX_PUBLISHERS_MAX: u32 = 32;
 /// operator.
 pub const PREFIX_UPLINKS_MAX: u32 = 2;
 /// An admin lists one uplink for this many places. Each then serves about a third of
-/// [`UNLISTED_PEERS_MAX`].
+/// `UNLISTED_PEERS_MAX`.
 pub const PLACES_PER_UPLINK: u32 = 256;
 /// In a large network, a member offers to be an uplink after this many seconds, so that uplinks
 /// keep up with a rush.
@@ -66,7 +66,7 @@ pub const REFUSALS_DOUBTED_MAX: usize = 4;
 /// can send one.
 pub const CHALLENGES_SOLVED_MAX: usize = 3;
 /// Joiners with the public link that a member relays for at once: two seconds of
-/// [`LINK_WITH_WORK`].
+/// `LINK_WITH_WORK`.
 pub const LINK_JOINERS_MAX: usize = 512;
 /// Addresses from the DHT that a joiner remembers: the result of one lookup.
 pub const ENTRY_NODES_MAX: usize = 64;

@@ -24,11 +24,11 @@ pub enum Property {
     Provisional,
     /// The ledger does not know it.
     Outside,
-    /// See [`Status::Undecided`].
+    /// See `Status::Undecided`.
     Undecided,
     /// Its user is suspended or removed.
     Suspended,
-    /// See [`Status::Refused`].
+    /// See `Status::Refused`.
     Refused,
 }
 

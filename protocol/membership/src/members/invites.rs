@@ -76,6 +76,6 @@ pub(crate) fn is_remembered(invite: &Invite, unix_s: u64) -> bool {
 }
 
 /// Whether a member may answer joiners: an invited, confirmed and permanent one.
-pub fn may_admit(claims: &Claims) -> bool {
+pub(crate) fn may_admit(claims: &Claims) -> bool {
     !claims.roles.is_provisional && !claims.roles.has_lease()
 }

@@ -26,7 +26,7 @@ use component::CommandError;
 use component::state;
 use wire::NodeId;
 
-/// A login that this admin has served, as it is stored in [`StateFile::Logins`].
+/// A login that this admin has served, as it is stored in [`component::state::StateFile::Logins`].
 #[derive(Clone, Encode, Decode)]
 pub struct LoginSession {
     #[n(0)]
@@ -172,7 +172,7 @@ impl UserCommands<'_> {
 }
 
 impl<'a> UserQueries<'a> {
-    /// The content of [`StateFile::Logins`].
+    /// The content of [`component::state::StateFile::Logins`].
     #[must_use]
     pub fn encode_sessions(self) -> Zeroizing<Vec<u8>> {
         let watches = self.users.logins.checks.watches.values();

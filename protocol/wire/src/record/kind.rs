@@ -3,7 +3,7 @@
 //!
 //! A new kind needs a variant of [`Kind`], a row of the table, and the format of its payload in
 //! `payload.rs` and in `PROTOCOL.md`, which contains the same table.
-//! `overlay/src/node/router/records.rs` passes it to the component that applies it.
+//! `protocol/node/src/router/records.rs` passes it to the component that applies it.
 //!
 //! The numbers that no kind has were those of version 0.2, and must not be used again.
 //!

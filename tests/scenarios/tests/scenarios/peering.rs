@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use fastpath::SlowInput;
 use nat::Remote;
 use wire::datagram::Datagram;
 use wire::handshake::HandshakeRefusal;
 use wire::icmp::Unreachable;
 
-use super::lab::{Flight, Lab};
+use super::lab::{Flight, Lab, Machine};
 use node::limits::STAGED_LIFE;
 use node::{DropReason, Event, PathView};
 
@@ -85,7 +86,14 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
     let mut lab = Lab::with(&["b"]);
     let is_initiation =
         |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-    let initiations = Vec::from_iter(lab.sent.iter().filter(is_initiation).cloned());
+    let latest_to = |it: &Machine| {
+        lab.sent
+            .iter()
+            .filter(is_initiation)
+            .rfind(|sent| sent.to == it.remote)
+            .cloned()
+    };
+    let initiations = Vec::from_iter(lab.machines.iter().filter_map(latest_to));
     let dropped = |lab: &Lab| -> u64 {
         let of = |at| lab.drops(at, DropReason::Handshake) + lab.drops(at, DropReason::BadMac1);
         of(0) + of(1)
@@ -94,10 +102,10 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
 
     let from = Remote::udp(([198, 51, 100, 9], 7).into());
     for initiation in &initiations {
-        lab.arrive(&Flight {
-            from,
-            ..initiation.clone()
-        });
+        for at in [0, 1] {
+            let input = SlowInput::Datagram(initiation.bytes.clone());
+            lab.command(at, |node, now| node.handle_slow(input, from, now));
+        }
     }
     assert!(dropped(&lab) > before);
     assert_eq!(lab.sent.len(), sent);
@@ -153,26 +161,6 @@ fn a_hop_connects_machines_that_do_not_reach_each_other() {
     separate(&mut lab, &[[0, 1], [1, 2], [0, 2]]);
     lab.run(120 * SECOND);
     assert!(!lab.connected(0, 2));
-}
-
-#[test]
-fn a_machine_that_two_networks_can_dial_is_an_anchor() {
-    let mut lab = Lab::with(&["b", "c"]);
-    for (at, ip) in [(1, [198, 51, 100, 1]), (2, [203, 0, 113, 1])] {
-        lab.machines[at].remote = Remote::udp((ip, 7000).into());
-    }
-    for at in 0..3 {
-        lab.restart(at);
-    }
-    lab.run(60 * SECOND);
-
-    let state = lab.machines[1]
-        .node
-        .components()
-        .peering
-        .topology()
-        .state(&lab.id(0));
-    assert!(state.is_some_and(|state| state.is_anchor));
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn the_founder_can_close_admission_limit_it_and_revoke_members() {
     assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Closed));
     set(&mut world, Some(true), Some(2));
     assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Full));
-    let name = node(&world, second).name().to_string();
+    let name = node(&world, second).membership().name().to_string();
     world.kill(second);
     world.stop(FOUNDER);
     world.start(FOUNDER);
@@ -24,7 +24,9 @@ fn the_founder_can_close_admission_limit_it_and_revoke_members() {
         "places survive a restart"
     );
     world
-        .command(FOUNDER, |node, now| node.revoke(&name, now))
+        .command(FOUNDER, |node, now| {
+            node.membership_mut().revoke(&name, now)
+        })
         .unwrap()
         .unwrap();
     world.start(second);
@@ -36,7 +38,7 @@ fn the_founder_can_close_admission_limit_it_and_revoke_members() {
     );
     join(&mut world, &link).unwrap();
     assert!(reaches(&mut world, first, FOUNDER));
-    assert_eq!(node(&world, FOUNDER).epoch(), 1);
+    assert_eq!(node(&world, FOUNDER).membership().epoch(), 1);
 }
 
 #[test]
@@ -53,7 +55,11 @@ fn admins_share_the_limit_and_assign_unique_addresses_and_names() {
         .chain(admins)
         .collect();
     assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Full));
-    let claims = || members.iter().map(|member| node(&world, *member).claims());
+    let claims = || {
+        members
+            .iter()
+            .map(|member| node(&world, *member).membership().claims())
+    };
     assert_eq!(
         claims().map(|it| it.ipv4).collect::<BTreeSet<_>>().len(),
         15
@@ -117,7 +123,14 @@ fn a_flood_with_the_link_does_not_block_a_joiner_that_does_the_work() {
         world.run_for(SECOND / 100).unwrap();
     }
     assert!(world.is_up(joiner));
-    assert_eq!(node(&world, FOUNDER).admission().unwrap().places_taken, 1);
+    assert_eq!(
+        node(&world, FOUNDER)
+            .membership()
+            .admission()
+            .unwrap()
+            .places_taken,
+        1
+    );
     assert!(
         world.machines()[FOUNDER].activity.bytes < 8000 * 70,
         "most flood messages must get only a challenge"
@@ -129,17 +142,24 @@ fn places_and_addresses_of_members_that_have_gone_are_used_again() {
     let (mut world, link) = garden("10.77.0.0/24");
     allow_packets(&mut world);
     let stayer = join(&mut world, &link).unwrap();
-    let address = node(&world, stayer).claims().ipv4;
+    let address = node(&world, stayer).membership().claims().ipv4;
     for _ in 0..2 {
         for _ in 0..15 {
             let machine = join(&mut world, &link).unwrap();
-            assert_ne!(node(&world, machine).claims().ipv4, address);
+            assert_ne!(node(&world, machine).membership().claims().ipv4, address);
             world.kill(machine);
         }
         assert_eq!(join(&mut world, &link), Err(EnrolmentRefusal::Full));
         world.run_for(2 * HOUR).unwrap();
         assert_eq!(world.view(FOUNDER).unwrap().peers.len(), 1);
-        assert_eq!(node(&world, FOUNDER).admission().unwrap().places_taken, 1);
+        assert_eq!(
+            node(&world, FOUNDER)
+                .membership()
+                .admission()
+                .unwrap()
+                .places_taken,
+            1
+        );
         assert_eq!(
             join(&mut world, &link),
             Err(EnrolmentRefusal::Full),
@@ -147,7 +167,7 @@ fn places_and_addresses_of_members_that_have_gone_are_used_again() {
         );
         world.run_for(HOUR).unwrap();
     }
-    assert_eq!(node(&world, stayer).claims().ipv4, address);
+    assert_eq!(node(&world, stayer).membership().claims().ipv4, address);
     assert!(reaches(&mut world, stayer, FOUNDER));
     set(&mut world, Some(false), None);
     world.start(stayer + 1);
@@ -168,9 +188,11 @@ fn members_move_to_another_admin_if_theirs_is_gone_or_revoked() {
         let members = [(); 2].map(|()| join(&mut world, &link).unwrap());
         set(&mut world, None, Some(4));
         if is_revoked {
-            let name = node(&world, admin).name().to_string();
+            let name = node(&world, admin).membership().name().to_string();
             world
-                .command(FOUNDER, |node, now| node.revoke(&name, now))
+                .command(FOUNDER, |node, now| {
+                    node.membership_mut().revoke(&name, now)
+                })
                 .unwrap()
                 .unwrap();
         }

@@ -129,7 +129,7 @@ fn joining_and_leaving_cost_bystanders_nothing() {
             let machine = join(world, &link).unwrap();
             if round % 2 == 0 {
                 world
-                    .command(machine, |node, now| node.leave(false, now))
+                    .command(machine, |node, now| node.membership_mut().leave(false, now))
                     .unwrap()
                     .unwrap();
                 world.stop(machine);

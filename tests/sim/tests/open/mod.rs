@@ -29,7 +29,7 @@ fn garden(range: &str) -> (World, Invite) {
 
 fn link_of(world: &mut World, machine: usize) -> Invite {
     world
-        .command(machine, Node::link)
+        .command(machine, |node, now| node.membership_mut().link(now))
         .unwrap()
         .unwrap()
         .to_string()
@@ -87,7 +87,9 @@ fn node(world: &World, machine: usize) -> &Node {
 
 fn set(world: &mut World, is_open: Option<bool>, limit: Option<u32>) {
     world
-        .command(FOUNDER, |node, now| node.set_admission(is_open, limit, now))
+        .command(FOUNDER, |node, now| {
+            node.access_mut().set_admission(is_open, limit, now)
+        })
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();

@@ -93,7 +93,7 @@ fn a_revoked_node_is_rejected_everywhere_even_after_a_restart() {
     let mut world = network(4, 120 * SECOND);
     let id = world.machines()[3].id().to_string();
     world
-        .command(0, |node, now| node.revoke(&id, now))
+        .command(0, |node, now| node.membership_mut().revoke(&id, now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -122,7 +122,7 @@ fn a_decision_that_cannot_be_written_is_taken_back() {
     world.machine_mut(0).disk.failure = 1000;
     let id = world.machines()[2].id().to_string();
 
-    world.command(0, |node, now| node.revoke(&id, now));
+    world.command(0, |node, now| node.membership_mut().revoke(&id, now));
     let is_taken_back = world.command(0, |node, _| Ok(node.take_unsaved()));
     assert_eq!(is_taken_back, Some(Ok(true)));
 
@@ -137,7 +137,7 @@ fn a_failed_write_of_received_entries_is_retried_later() {
     world.machine_mut(1).disk.failure = 1000;
     let id = world.machines()[2].id().to_string();
     world
-        .command(0, |node, now| node.revoke(&id, now))
+        .command(0, |node, now| node.membership_mut().revoke(&id, now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -157,7 +157,7 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
     world.network.blocked.extend([(0, 2), (1, 2)]);
     let id = world.machines()[2].id().to_string();
     world
-        .command(0, |node, now| node.revoke(&id, now))
+        .command(0, |node, now| node.membership_mut().revoke(&id, now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -198,7 +198,7 @@ fn revoke_an_admin(prepare: impl FnOnce(&mut World, usize)) -> World {
     prepare(&mut world, member);
     let id = world.machines()[admin].id().to_string();
     world
-        .command(0, |node, now| node.revoke(&id, now))
+        .command(0, |node, now| node.membership_mut().revoke(&id, now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -323,7 +323,7 @@ fn members_that_missed_different_epochs_update_each_other() {
     let revoke = |world: &mut World, machine: usize| {
         let id = world.machines()[machine].id().to_string();
         world
-            .command(0, |node, now| node.revoke(&id, now))
+            .command(0, |node, now| node.membership_mut().revoke(&id, now))
             .unwrap()
             .unwrap();
     };

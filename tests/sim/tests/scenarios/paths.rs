@@ -129,7 +129,7 @@ fn state_that_could_not_be_written_is_learnt_again() {
     let wish = "10.77.0.99".parse().unwrap();
     let id = world.machines()[1].id().to_string();
     world
-        .command(0, |node, now| node.assign(&id, wish, now))
+        .command(0, |node, now| node.membership_mut().assign(&id, wish, now))
         .unwrap()
         .unwrap();
     world.run_for(SECOND).unwrap();
@@ -187,7 +187,7 @@ fn a_hop_that_is_no_longer_a_member_is_abandoned() {
     );
     let hop = world.machines()[3].id().to_string();
     world
-        .command(0, |node, now| node.revoke(&hop, now))
+        .command(0, |node, now| node.membership_mut().revoke(&hop, now))
         .unwrap()
         .unwrap();
     // A packet without a path must not keep the machine busy.

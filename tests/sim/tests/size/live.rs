@@ -144,9 +144,9 @@ impl Company {
         let revoked = &self.world.machines()[machine];
         let (id, name) = (revoked.id(), revoked.name.clone());
         let start = self.world.at();
-        let result = self
-            .world
-            .command(FOUNDER, |node, now| node.revoke(name.as_str(), now));
+        let result = self.world.command(FOUNDER, |node, now| {
+            node.membership_mut().revoke(name.as_str(), now)
+        });
         result.unwrap().unwrap();
 
         let mut unaware = self.members.clone();
@@ -170,7 +170,10 @@ impl Company {
         let machine = self.any_member();
         let old = self.world.machines()[machine].name.clone();
         let new: Name = format!("{old}-new").parse().unwrap();
-        let rename = |node: &mut node::Node, now| node.rename(Some(old.as_str()), new.clone(), now);
+        let rename = |node: &mut node::Node, now| {
+            node.membership_mut()
+                .rename(Some(old.as_str()), new.clone(), now)
+        };
         self.world.command(FOUNDER, rename).unwrap().unwrap();
         self.world.machine_mut(machine).name = new;
     }
@@ -323,7 +326,14 @@ fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
     let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
 
     let mut by_seniority = Vec::from_iter(world.machines().iter().map(Machine::id));
-    let joined_s = |id: &NodeId| node(FOUNDER).ledger().machine_of(id).unwrap().joined_s;
+    let joined_s = |id: &NodeId| {
+        node(FOUNDER)
+            .membership()
+            .ledger()
+            .machine_of(id)
+            .unwrap()
+            .joined_s
+    };
     by_seniority.sort_by_key(|id| (joined_s(id), *id));
 
     // Other members may have won the lottery before these have started.

@@ -17,7 +17,7 @@ pub struct GuestRevocation {
 
 impl NamingCommands<'_> {
     /// Adds a guest. It has no IPv4 address until an admin has granted us one for it; see
-    /// [`crate::commands::naming::NamingQueries::hosted_guests`].
+    /// [`crate::NamingQueries::hosted_guests`].
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
