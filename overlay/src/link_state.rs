@@ -167,7 +167,7 @@ impl LinkStates {
         let state = self.own_link_state(is_hop, advertised, connections, reachability, context);
         let is_full_mesh = connections.is_full_mesh(&context.transport.peers);
         let change = advertised.map_or(Change::Important, |advertised| {
-            Change::between(&advertised, &state, is_full_mesh, context)
+            Change::between(advertised, &state, is_full_mesh, context)
         });
         let is_worth_a_record = match change {
             Change::None => false,
@@ -183,7 +183,7 @@ impl LinkStates {
             };
             self.begin_pause(longest, now);
             let node = context.own;
-            let content = Content::LinkState { node, state: state };
+            let content = Content::LinkState { node, state };
             context
                 .transport
                 .publish(content, Key::only(Kind::LinkState, node));

@@ -336,7 +336,7 @@ impl Peer {
     }
 
     /// The state of the connection, for other components.
-    pub(crate) fn connection(&self) -> Connection {
+    pub fn connection(&self) -> Connection {
         Connection {
             is_connected: self.is_connected(),
             connect_state: self.connect_state,

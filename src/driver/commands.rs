@@ -1,18 +1,20 @@
 //! The commands that concern more than the Node.
 
-use super::Driver;
-use super::{Rotated, params};
+use super::{Driver, Rotated, params};
 use crate::dns::DnsView;
 use crate::error::{CallError, CallErrorKind, Pending};
-use crate::host::{HostManager, RequestError, consent};
+use crate::host::{Choice, DnsEntryView, HostManager, RequestError, consent};
 use crate::store::StateDirectory;
 use crate::worker::vwire_devices::InternetAccess;
 use anyhow::Result;
+use ipnet::IpNet;
 use node::state::StateFile;
 use node::{CommandError, InviteRequest, Node};
 use platform::clock;
 use std::net::IpAddr;
+use tokio::sync::oneshot;
 use wire::Invite;
+use wire::record::AdvertisedRoute;
 
 impl Driver {
     /// Creates an invite. The caller receives it only after it has been saved.
@@ -74,24 +76,56 @@ impl Driver {
         Ok(self.node.membership_mut().leave(force, clock::now())?)
     }
 
-    /// Runs a command about subnet routes or exits.
-    pub fn with_host<T>(
+    /// The admins' DNS entries, and their effect on this machine.
+    pub fn dns_entries(&mut self) -> Vec<DnsEntryView> {
+        self.host.dns_entries(&self.node)
+    }
+
+    /// Requests a change to other exits, or to none. `done` receives the outcome after the change.
+    ///
+    /// # Errors
+    /// If this machine cannot use the choice. Unless `is_forced`, also if a usable choice would cut
+    /// an incoming connection.
+    pub fn use_exit(
         &mut self,
-        command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> T,
-    ) -> T {
-        command(&mut self.host, &mut self.node, self.files.directory())
+        choice: Option<Choice>,
+        is_forced: bool,
+        done: oneshot::Sender<Result<(), RequestError>>,
+    ) -> Result<(), RequestError> {
+        self.host.use_exit(choice, is_forced, done, &self.node)
+    }
+
+    /// Starts or stops advertising this machine as an exit.
+    ///
+    /// # Errors
+    /// If it cannot forward, or the choice cannot be saved.
+    pub fn offer_exit(&mut self, is_offered: bool) -> Result<(), CallError> {
+        self.change_offers(|host, node, directory| host.offer_exit(is_offered, node, directory))
+    }
+
+    /// Advertises a subnet.
+    ///
+    /// # Errors
+    /// If this machine cannot forward to it, or the choice cannot be saved.
+    pub fn advertise_route(&mut self, offer: AdvertisedRoute) -> Result<(), CallError> {
+        self.change_offers(|host, node, directory| host.advertise(offer, node, directory))
+    }
+
+    /// Stops advertising a subnet.
+    ///
+    /// # Errors
+    /// If this machine does not advertise it, or the choice cannot be saved.
+    pub fn withdraw_route(&mut self, prefix: IpNet) -> Result<(), CallError> {
+        self.change_offers(|host, node, directory| host.offers.withdraw(prefix, node, directory))
     }
 
     /// Runs a command that changes the routes which this machine advertises. It saves them itself.
-    ///
-    /// # Errors
-    /// That of the command.
-    pub fn change_offers(
+    fn change_offers(
         &mut self,
         command: impl FnOnce(&mut HostManager, &mut Node, &StateDirectory) -> Result<(), RequestError>,
     ) -> Result<(), CallError> {
         let before = self.host.offers.clone();
-        self.with_host(command)?;
+        command(&mut self.host, &mut self.node, self.files.directory())?;
         self.note_effect((!self.host.offers.is_same(&before)).into());
         Ok(())
     }

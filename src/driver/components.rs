@@ -1,5 +1,5 @@
-//! The commands and queries of the Node, for the programs that extend the control loop. Its inputs
-//! and outputs stay with the driver.
+//! The commands and queries of the Node, for the programs that extend the control loop. Only the
+//! driver polls the Node, and groups its commands into transactions.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -118,7 +118,7 @@ impl Driver {
     ) -> Result<T, CommandError> {
         self.node.begin_call(caller)?;
         let result = commands(self);
-        self.node.end_call();
+        self.node.end_call(platform::clock::now());
         Ok(result)
     }
 

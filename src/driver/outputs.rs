@@ -21,35 +21,7 @@ impl Driver {
         let mut has_packets = false;
         while goes_on(&self.node) {
             match self.next_output() {
-                Output::Io(Io::Transmit { remote, .. })
-                | Output::Io(Io::TransmitWhole { remote, .. })
-                    if !self.reach.allows(remote) => {}
-                Output::Io(Io::Transmit { remote, bytes, ttl }) => {
-                    self.shared.send_with_ttl(remote, &bytes, ttl)
-                }
-                Output::Io(Io::TransmitWhole {
-                    remote,
-                    bytes,
-                    node,
-                    token,
-                }) => {
-                    if !self.shared.send_whole(remote, &bytes) {
-                        self.node
-                            .peering_mut()
-                            .handle_refused(node, token, clock::now());
-                    }
-                }
-                Output::Io(Io::InterfaceMtu(mtu)) => self.host.handle_path_mtu(mtu),
-                Output::Io(Io::Beacon(bytes)) => self.discovery.beacon(&bytes),
-                Output::Io(Io::Dht(request)) => self.discovery.ask_dht(request),
-                Output::Io(Io::Dial(to)) => self.dial(to),
-                Output::Io(Io::CloseStream(number)) => self.reach.close_stream(number),
-                Output::Io(Io::OpenSockets { first, count }) => {
-                    open_spares(&self.shared.udp, first, count)
-                }
-                Output::Io(Io::CloseSockets { first, count }) => {
-                    sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
-                }
+                Output::Io(io) => has_packets |= self.carry_out(io),
                 Output::Publish(tables) => {
                     let server_ports = || self.network.tcp_server_ports();
                     self.node.access().note_server_ports(server_ports);
@@ -59,18 +31,8 @@ impl Driver {
                     self.host.handle_new_names();
                     self.snapshots.publish_grants(&self.node);
                 }
-                Output::Io(Io::Release(packets)) => {
-                    packets
-                        .into_iter()
-                        .for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
-                    has_packets = true;
-                }
                 Output::Broadcast { packet, peers } => {
                     self.shared.queue(ToWorker::Broadcast(packet, peers));
-                    has_packets = true;
-                }
-                Output::Io(Io::Unreachable { packet, reason }) => {
-                    self.shared.queue(ToWorker::Unreachable(packet, reason));
                     has_packets = true;
                 }
                 Output::Persist {
@@ -84,9 +46,6 @@ impl Driver {
                     if file == StateFile::Certificates {
                         self.snapshots.certificates.send_replace(());
                     }
-                }
-                Output::Io(Io::PingDone { ticket, outcome }) => {
-                    self.pings.handle_done(&self.node, ticket, outcome)
                 }
                 Output::Answered { ticket, result } => self.requests.handle_answer(ticket, result),
                 Output::Addresses(addresses) => {
@@ -123,6 +82,48 @@ impl Driver {
         if has_packets {
             self.shared.wake_first();
         }
+    }
+
+    /// Returns whether it has queued packets for a worker.
+    fn carry_out(&mut self, io: Io) -> bool {
+        match io {
+            Io::Transmit { remote, .. } | Io::TransmitWhole { remote, .. }
+                if !self.reach.allows(remote) => {}
+            Io::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
+            Io::TransmitWhole {
+                remote,
+                bytes,
+                node,
+                token,
+            } => {
+                if !self.shared.send_whole(remote, &bytes) {
+                    self.node
+                        .peering_mut()
+                        .handle_refused(node, token, clock::now());
+                }
+            }
+            Io::InterfaceMtu(mtu) => self.host.handle_path_mtu(mtu),
+            Io::Beacon(bytes) => self.discovery.beacon(&bytes),
+            Io::Dht(request) => self.discovery.ask_dht(request),
+            Io::Dial(to) => self.dial(to),
+            Io::CloseStream(number) => self.reach.close_stream(number),
+            Io::OpenSockets { first, count } => open_spares(&self.shared.udp, first, count),
+            Io::CloseSockets { first, count } => {
+                sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
+            }
+            Io::Release(packets) => {
+                packets
+                    .into_iter()
+                    .for_each(|packet| self.shared.queue(ToWorker::Released(packet)));
+                return true;
+            }
+            Io::Unreachable { packet, reason } => {
+                self.shared.queue(ToWorker::Unreachable(packet, reason));
+                return true;
+            }
+            Io::PingDone { ticket, outcome } => self.pings.handle_done(&self.node, ticket, outcome),
+        }
+        false
     }
 
     /// Runs the DHT client until it has an event for the Node. Returns whether it had one.

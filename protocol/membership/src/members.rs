@@ -130,6 +130,7 @@ impl Members {
 
 /// Changes.
 impl Members {
+    /// The members according to the state files.
     pub fn new(network: Network, stored: &StoredLedger, legacy: Legacy) -> Self {
         let chain = network.chain.clone();
         let mut members = Self {

@@ -49,13 +49,11 @@ impl Node {
 
         let (mut actions, decide) = match &machine.details {
             MachineDetails::Node { claims, .. } => (
-                self.actions_on_node(&machine, &claims, now),
-                self.membership
-                    .must_be_admin()
-                    .and(must_be_invited(&claims)),
+                self.actions_on_node(&machine, claims, now),
+                self.membership.must_be_admin().and(must_be_invited(claims)),
             ),
             MachineDetails::Guest(guest) => (
-                self.actions_on_guest(&machine, &guest, now),
+                self.actions_on_guest(&machine, guest, now),
                 self.membership.must_be_admin(),
             ),
         };

@@ -1,4 +1,4 @@
-//! The commands that change several components. Each carries out its effects before it returns.
+//! The commands that change several components.
 
 mod access;
 mod certificates;

@@ -216,7 +216,8 @@ impl Node {
     }
 }
 
-/// Each of these passes an input to a component, and routes its outputs.
+/// Each of these passes an input to a component, and calls [`Node::route`]. So its effects on other
+/// components are complete on return, unless the caller itself runs inside the queue.
 impl Node {
     pub(crate) fn with_membership<T>(
         &mut self,

@@ -217,8 +217,10 @@ impl Node {
         Ok(())
     }
 
-    /// Forgets the caller and its root key, except for the invites that wait for that.
-    pub fn end_call(&mut self) {
+    /// Carries out the effects of its commands. Then forgets the caller and its root key,
+    /// except for the invites that wait for that.
+    pub fn end_call(&mut self, now: Instant) {
+        self.route(now);
         self.membership.replace_cause(Cause::Command { user: None });
         self.membership.return_root_key();
     }

@@ -11,7 +11,7 @@
 //!
 //! Each component is a crate that owns its state: [`overlay`] for peering, [`membership`],
 //! [`directory`], [`naming`], [`access`], [`certificates`], [`presence`] and [`users`]. It gets its
-//! input and a view of the components that it reads, and returns outputs. This crate adds only what
+//! input and a view of the components that it reads, and queues its outputs. This crate adds only what
 //! concerns several of them:
 //!
 //! * `components` builds those views, and `router` passes the outputs on through one queue.

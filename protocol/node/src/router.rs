@@ -1,4 +1,4 @@
-//! Passes events between the components. It has no commands and no queries.
+//! Passes events between the components.
 //!
 //! All outputs wait in the `queue`, and a file with the name of a component carries out that
 //! component's. `messages` passes on the messages of peers, `records` new records, and `changes`

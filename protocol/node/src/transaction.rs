@@ -28,6 +28,7 @@ impl Node {
     }
 
     /// Whether [`Node::poll_output`] has an action that needs no timer, such as a command's write.
+    /// Call it after [`Node::commit`].
     #[must_use]
     pub fn has_queued_output(&self) -> bool {
         !self.outputs.is_empty()

@@ -2,7 +2,7 @@
 
 mod live;
 
-use node::{InviteRequest, Node};
+use node::InviteRequest;
 use sim::nat::Kind;
 use sim::{Conditions, Family, World, any_member};
 use std::collections::BTreeSet;

@@ -160,7 +160,7 @@ impl Subject {
 }
 
 fn entries(driver: &mut Driver, is_wanted: impl Fn(&DnsEntryView) -> bool) -> api::DnsEntries {
-    let views = driver.with_host(|host, node, _| host.dns_entries(node));
+    let views = driver.dns_entries();
     api::DnsEntries {
         entries: views.into_iter().filter(is_wanted).map(entry).collect(),
         ..<_>::default()

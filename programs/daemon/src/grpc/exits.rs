@@ -16,9 +16,7 @@ impl api::exits_server::Exits for ControlThread {
     async fn offer(&self, call: Request<api::OfferExitRequest>) -> Reply<api::OfferExitReply> {
         let api::OfferExitRequest { withdraw } = call.into_inner();
         let offered = self.run(move |driver| {
-            driver
-                .change_offers(|host, node, directory| host.offer_exit(!withdraw, node, directory))
-                .map_err(status)?;
+            driver.offer_exit(!withdraw).map_err(status)?;
             let own = driver.membership().claims();
             Ok(api::OfferExitReply {
                 needs_approval: !withdraw && !driver.naming().is_approved_exit(&own.node),
@@ -35,8 +33,7 @@ impl api::exits_server::Exits for ControlThread {
             let before = driver.report().exit_choice;
             let is_forced = request.force;
             let choice = parse_choice(request, driver)?;
-            let requested =
-                driver.with_host(|host, node, _| host.use_exit(choice, is_forced, done, node));
+            let requested = driver.use_exit(choice, is_forced, done);
             requested.map(|()| before).map_err(status)
         });
         let before = requested.await?;

@@ -33,9 +33,7 @@ impl api::routes_server::Routes for ControlThread {
                      --no-snat, or run the node with a TUN device",
                 ));
             }
-            driver
-                .change_offers(|host, node, directory| host.advertise(offer, node, directory))
-                .map_err(status)?;
+            driver.advertise_route(offer).map_err(status)?;
             let own = driver.membership().claims();
             let is_approved = own.prefixes.contains(&offer.prefix);
             Ok(api::AdvertiseRouteReply {
@@ -52,13 +50,7 @@ impl api::routes_server::Routes for ControlThread {
         call: Request<api::WithdrawRouteRequest>,
     ) -> Reply<api::WithdrawRouteReply> {
         let prefix = parse_prefix(&call.into_inner().prefix)?;
-        let withdrawn = self.run(move |driver| {
-            driver
-                .change_offers(|host, node, directory| {
-                    host.offers.withdraw(prefix, node, directory)
-                })
-                .map_err(status)
-        });
+        let withdrawn = self.run(move |driver| driver.withdraw_route(prefix).map_err(status));
         self.remove_once(format!("route {prefix}"), withdrawn)
             .await?;
         Ok(Response::new(api::WithdrawRouteReply {}))

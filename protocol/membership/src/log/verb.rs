@@ -83,10 +83,10 @@ verbs! {
     Opened                "opened"                 "opened the network to the public",
     Closed                "closed"                 "closed the network to the public",
     Limited               "limited"                "limited public members to {limit}",
-    Upgraded              "upgraded"               "was upgraded from version 0.2",
-    Inherited             "inherited"              "took over {} from version 0.2",
-    InheritedRemoval      "inherited-removal"      "took over the removal of {} from version 0.2",
-    CompletedUpgrade      "completed-upgrade"      "completed the upgrade from version 0.2",
+    Upgraded              "upgraded"               "was upgraded from version 0.2 or earlier",
+    Inherited             "inherited"              "took over {} from version 0.2 or earlier",
+    InheritedRemoval      "inherited-removal"      "took over the removal of {} from version 0.2 or earlier",
+    CompletedUpgrade      "completed-upgrade"      "completed the upgrade from version 0.2 or earlier",
     Unknown               "unknown"                "took a decision that this version cannot read",
 }
 

@@ -48,6 +48,7 @@ impl AccessCommands<'_> {
             },
             now,
         )?;
+        self.node.route(now);
         // Inside the queue, the event about the new version has not arrived yet.
         self.node.access.outdate_versions(now);
         self.node.run_access(now);

@@ -1,5 +1,4 @@
-//! Open networks: the public functions, and the upkeep that concerns several components. See
-//! [`membership::open`].
+//! The upkeep of an open network that concerns several components; see [`membership::open`].
 
 use crate::Node;
 use component::state::StateFile;

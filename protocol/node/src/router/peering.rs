@@ -102,6 +102,11 @@ impl Node {
         } else {
             self.directory.handle_unlisted(node);
         }
+
+        // The directory has ignored earlier reports, because it did not know the peer.
+        if let Some(peer) = self.peering.peers().get(&node) {
+            self.directory.handle_connection(&node, peer.connection());
+        }
     }
 
     /// Refills the exit budget of a peer and publishes the tables, before a worker tries the packet

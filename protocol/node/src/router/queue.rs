@@ -1,7 +1,8 @@
 //! The one queue through which the outputs of all components pass.
 //!
 //! An output becomes an input of another component, whose own outputs join the end of the queue. So
-//! events are handled in the order in which they have happened, and never inside each other.
+//! the outputs of one component keep their order, and none is handled inside another. Outputs of
+//! different components have no order that either may rely on.
 
 use std::collections::VecDeque;
 use std::iter::from_fn;

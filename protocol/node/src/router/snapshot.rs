@@ -6,7 +6,6 @@ use crate::{Node, Output};
 use component::{Event, WaitReason, due};
 use fastpath::{NO_PEER, Routes, Tables};
 use ipnet::IpNet;
-use naming;
 use naming::RouteChanges;
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -30,7 +30,8 @@ impl Node {
                 self.directory_mut().find_record(&name, now);
             }
             UsersOutput::PutRecord(name, value) => {
-                let _has_room = self.directory_mut().put_record(&name, &value, None, now);
+                // Without the record, no admission follows.
+                let _unwritten = self.directory_mut().put_record(&name, &value, None, now);
             }
             UsersOutput::WriteBy(at) => self.files.write_by(StateFile::Logins, at),
             UsersOutput::Dropped(reason) => self.drops.count(reason),

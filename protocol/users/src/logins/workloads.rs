@@ -32,7 +32,7 @@ struct Spent {
 
 impl UserCommands<'_> {
     /// The workload that a machine joins with this token. `None` until the records of the other
-    /// admins have arrived.
+    /// admins have arrived, and ours has the token.
     pub(super) fn accept_token(
         &mut self,
         token: &VerifiedToken,
@@ -68,7 +68,7 @@ impl UserCommands<'_> {
         Ok(self.spend(spent, now)?.then_some(workload))
     }
 
-    /// Notes that a machine has used a token. Returns false if we cannot tell yet whether it may.
+    /// Notes that a machine has used a token. Returns false until the note is stored.
     fn spend(&mut self, spent: Spent, now: Instant) -> Result<bool, LoginRefusal> {
         let name = format!("sso/spent-{}", spent.digest % SPENT_TOKEN_RECORDS);
         let name: AppRecordName = name.parse().expect("this is a valid name");
@@ -89,8 +89,13 @@ impl UserCommands<'_> {
             return Err(LoginRefusal::SpentToken);
         }
 
+        // The admission waits for the record, so that a crash cannot leave the token unspent.
+        if own.contains(&spent) {
+            return Ok(true);
+        }
+
         let unix_s = self.membership.queries().clock().system_s(now);
-        own.retain(|it| *it != spent && unix_s < it.expires_s.saturating_add(TOKEN_SKEW_S));
+        own.retain(|it| unix_s < it.expires_s.saturating_add(TOKEN_SKEW_S));
         own.push(spent);
         let value = cbor::encode(&own);
         let room = self.view.directory.must_have_room(&name, &value, false);
@@ -98,7 +103,7 @@ impl UserCommands<'_> {
         self.users
             .outputs
             .push_back(UsersOutput::PutRecord(name, value));
-        Ok(true)
+        Ok(false)
     }
 
     pub(super) fn admit_workload(&mut self, name: &Name, applicant: LoginApplicant, now: Instant) {

@@ -359,7 +359,7 @@ fn a_lent_root_key_gives_the_connected_servers_certificates_for_a_year() {
             .lend_root_key(&copies.unwrap())
             .unwrap();
         node.use_lent_root_key(now);
-        node.end_call();
+        node.end_call(now);
     });
     lab.run(5 * SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));

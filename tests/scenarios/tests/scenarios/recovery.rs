@@ -191,7 +191,7 @@ fn a_lent_root_key_serves_one_command_and_is_never_stored() {
     lab.command(0, |node, now| node.membership_mut().promote("b", now))
         .unwrap();
     lab.command(0, |node, now| node.use_lent_root_key(now));
-    lab.command(0, |node, _| node.end_call());
+    lab.command(0, |node, now| node.end_call(now));
     let refused = lab.command(0, |node, now| node.membership_mut().promote("c", now));
     assert_eq!(refused, Err(CommandError::NotRoot));
     lab.run(SECOND);
@@ -214,7 +214,7 @@ fn a_member_with_the_paper_key_revokes_a_stolen_founder() {
         .unwrap();
     lab.command(1, |node, now| node.membership_mut().revoke("a", now))
         .unwrap();
-    lab.command(1, |node, _| node.end_call());
+    lab.command(1, |node, now| node.end_call(now));
     lab.run(20 * SECOND);
 
     assert!(!lab.machines[1].node.membership().can_use_root_key());
@@ -238,7 +238,7 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
     assert_eq!(refused, Err(CommandError::LoanTooLong));
 
     let invite = lab.invite(0, &request);
-    lab.command(0, |node, _| node.end_call());
+    lab.command(0, |node, now| node.end_call(now));
     lab.run(2 * ROOT_KEY_LOAN_FOR_DUTIES);
     assert!(!lab.machines[0].node.membership().can_use_root_key());
 

@@ -163,54 +163,59 @@ impl World {
         ));
     }
 
+    fn carry_out(&mut self, machine: usize, io: Io) {
+        let now = self.now();
+        let Some(up) = self.machines[machine].up() else {
+            return;
+        };
+        match io {
+            Io::Transmit { remote, bytes, ttl } => self.transmit(machine, remote, ttl, bytes),
+            Io::TransmitWhole {
+                bytes, node, token, ..
+            } if bytes.len() > DATAGRAM_MAX => {
+                up.node.peering_mut().handle_refused(node, token, now);
+            }
+            Io::TransmitWhole { remote, bytes, .. } => self.transmit(machine, remote, None, bytes),
+            Io::InterfaceMtu(_) => {}
+            Io::OpenSockets { first, count } => self.open_sockets(machine, first, count),
+            Io::CloseSockets { first, count } => self.close_sockets(machine, first, count),
+            // Simulated machines have no TCP streams.
+            Io::Dial(address) => self.violate(format!("machine {machine} dials {address}")),
+            Io::CloseStream(number) => {
+                self.violate(format!("machine {machine} has a stream {number}"))
+            }
+            // Simulated machines have no LAN beacons.
+            Io::Beacon(_) => {}
+            Io::Dht(request) => self.ask_dht(machine, request),
+            Io::Release(packets) => {
+                up.staged = up.staged.saturating_sub(packets.len());
+                packets
+                    .into_iter()
+                    .for_each(|packet| self.outbound(machine, packet));
+            }
+            Io::Unreachable { packet, reason } => {
+                up.staged = up.staged.saturating_sub(1);
+                self.refuse(machine, &packet, &format!("{reason:?}"));
+            }
+            Io::PingDone { outcome, .. } => {
+                let (answered, not) = &mut self.machines[machine].pings;
+                *if outcome.is_some() { answered } else { not } += 1;
+            }
+        }
+    }
+
     fn drive_node(&mut self, machine: usize) -> bool {
         let now = self.now();
         let Some(up) = self.machines[machine].up() else {
             return false;
         };
         match up.node.poll_output(now) {
-            Output::Io(Io::Transmit { remote, bytes, ttl }) => {
-                self.transmit(machine, remote, ttl, bytes)
-            }
-            Output::Io(Io::TransmitWhole {
-                bytes, node, token, ..
-            }) if bytes.len() > DATAGRAM_MAX => {
-                up.node.peering_mut().handle_refused(node, token, now);
-            }
-            Output::Io(Io::TransmitWhole { remote, bytes, .. }) => {
-                self.transmit(machine, remote, None, bytes)
-            }
-            Output::Io(Io::InterfaceMtu(_)) | Output::Guests(_) | Output::AppRecords(_) => {}
-            Output::Io(Io::OpenSockets { first, count }) => {
-                self.open_sockets(machine, first, count)
-            }
-            Output::Io(Io::CloseSockets { first, count }) => {
-                self.close_sockets(machine, first, count)
-            }
-            // Simulated machines have no TCP streams.
-            Output::Io(Io::Dial(address)) => {
-                self.violate(format!("machine {machine} dials {address}"))
-            }
-            Output::Io(Io::CloseStream(number)) => {
-                self.violate(format!("machine {machine} has a stream {number}"))
-            }
+            Output::Io(io) => self.carry_out(machine, io),
+            Output::Guests(_) | Output::AppRecords(_) => {}
             Output::Broadcast { .. } => {
                 self.violate(format!("machine {machine} broadcasts unasked"))
             }
-            // Simulated machines have no LAN beacons.
-            Output::Io(Io::Beacon(_)) => {}
-            Output::Io(Io::Dht(request)) => self.ask_dht(machine, request),
             Output::Publish(tables) => up.tables = tables,
-            Output::Io(Io::Release(packets)) => {
-                up.staged = up.staged.saturating_sub(packets.len());
-                packets
-                    .into_iter()
-                    .for_each(|packet| self.outbound(machine, packet));
-            }
-            Output::Io(Io::Unreachable { packet, reason }) => {
-                up.staged = up.staged.saturating_sub(1);
-                self.refuse(machine, &packet, &format!("{reason:?}"));
-            }
             Output::Persist {
                 file,
                 offset,
@@ -232,10 +237,6 @@ impl World {
             }
             // The effect of a request shows in the ledger.
             Output::Answered { .. } => {}
-            Output::Io(Io::PingDone { outcome, .. }) => {
-                let (answered, not) = &mut self.machines[machine].pings;
-                *if outcome.is_some() { answered } else { not } += 1;
-            }
             Output::Routes(routes) => {
                 let text = format!(
                     "takes {} routes, serves {}",

@@ -186,7 +186,7 @@ fn an_admin_that_joins_through_a_lent_root_key_gets_a_pool() {
     })
     .unwrap();
     let invite = lab.invite(0, &request);
-    lab.command(0, |node, _| node.end_call());
+    lab.command(0, |node, now| node.end_call(now));
 
     let applicant = lab.apply(&invite, "second");
     lab.run(SECOND);

@@ -204,7 +204,7 @@ fn a_long_tcp_segment_is_split_and_its_source_learns_a_measured_mtu() {
         let mut whole = tcp(assumed.pair.a[family], assumed.pair.b[family], &payload);
         if family == 0 {
             whole[6] = 0x40;
-            fastpath::sum_ipv4(&mut whole[..20]);
+            sum_ipv4(&mut whole[..20]);
         }
         let out = assumed.fits(Offload::NONE, &whole);
         assert_eq!(stream(&out), payload);
