@@ -187,7 +187,8 @@ impl Peering {
         wake_connected(&mut self.transport, |_| true);
     }
 
-    /// Sets whether members become peers only when they are needed. Returns whether that has changed.
+    /// Sets whether members become peers only when they are needed. Returns whether that has
+    /// changed.
     pub fn handle_size(&mut self, is_partial: bool) -> bool {
         std::mem::replace(&mut self.transport.peers.is_partial, is_partial) != is_partial
     }

@@ -285,7 +285,8 @@ pub const UNDATED_AFTER_SEARCHES: usize = 4;
 /// Stored contacts that a node dials while it is alone: all that an enrolment provides, and a few
 /// more.
 pub const CONTACTS_DIALLED_MAX: usize = 8;
-/// Unlisted peers of one node. The rest of [`crate::limits::PEERS_MAX`] is reserved for listed members.
+/// Unlisted peers of one node. The rest of [`crate::limits::PEERS_MAX`] is reserved for listed
+/// members.
 pub const UNLISTED_PEERS_MAX: usize = 1536;
 /// An unlisted member keeps a session for this long after its last packet, because the other end
 /// cannot dial it.

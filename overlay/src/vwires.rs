@@ -8,8 +8,8 @@ use std::time::Instant;
 use wire::NodeId;
 
 impl PeeringCommands<'_> {
-    /// Opens an end, whose packets leave through [`fastpath::Port::Vwire`] with this number, and keeps
-    /// a session with its peer. Returns false if its address is in use with that peer.
+    /// Opens an end, whose packets leave through [`fastpath::Port::Vwire`] with this number, and
+    /// keeps a session with its peer. Returns false if its address is in use with that peer.
     pub fn open_vwire(&mut self, end: &VwireEnd, port: u32, now: Instant) -> bool {
         self.transport.push(PeeringOutput::TablesChanged);
         if self.parts.vwires.ends_with(&end.peer).is_none() {

@@ -33,8 +33,8 @@ pub(crate) struct Initiator {
     suites: Vec<Suite>,
     /// The protocol revisions that this node speaks.
     pub revisions: Revisions,
-    /// Identifies this start of the node ([`crate::peer::runs`]). It is random, so that it differs from
-    /// that of any other machine with the same keys.
+    /// Identifies this start of the node ([`crate::peer::runs`]). It is random, so that it differs
+    /// from that of any other machine with the same keys.
     run: u32,
     /// When the node was started.
     started: Instant,

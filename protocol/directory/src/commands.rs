@@ -140,8 +140,8 @@ impl DirectoryCommands<'_> {
     }
 
     /// Looks up a service name, here or at members that hold its shard. The result is
-    /// [`crate::DirectoryOutput::Found`], after at most two seconds. Returns false if too many lookups are
-    /// in progress; there is no result then.
+    /// [`crate::DirectoryOutput::Found`], after at most two seconds. Returns false if too many
+    /// lookups are in progress; there is no result then.
     pub fn find(&mut self, name: &Name, now: Instant) -> bool {
         self.with(|directory, context| directory.find(name, context, now), now)
     }

@@ -14,8 +14,8 @@ use wire::invite::InviteRole;
 use wire::{Chain, InviteId, Name, NetworkId, NetworkSecret, NodeId, cbor};
 use zeroize::Zeroizing;
 
-/// The size of [`component::state::StateFile::Ledger`] for a full ledger, in bytes: its entries, a third more for
-/// those of the root key, and a margin for the three bytes that precede each.
+/// The size of [`component::state::StateFile::Ledger`] for a full ledger, in bytes: its entries, a
+/// third more for those of the root key, and a margin for the three bytes that precede each.
 pub const LEDGER_FILE_SIZE_MAX: usize = ledger::limits::LEDGER_SIZE_MAX / 2 * 3;
 
 /// A node's membership of a network.

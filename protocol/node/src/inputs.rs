@@ -236,8 +236,9 @@ impl Node {
         }
     }
 
-    /// Adds the guest of a request from [`crate::UserCommands::poll_hosting`], and answers its user. `offer`
-    /// is what the guest needs to know about this machine, or why the machine's owner refuses.
+    /// Adds the guest of a request from [`crate::UserCommands::poll_hosting`], and answers its
+    /// user. `offer` is what the guest needs to know about this machine, or why the machine's owner
+    /// refuses.
     pub fn host_guest(
         &mut self,
         request: HostingRequest,

@@ -11,8 +11,8 @@
 //!
 //! Each component is a crate that owns its state: [`overlay`] for peering, [`membership`],
 //! [`directory`], [`naming`], [`access`], [`certificates`], [`presence`] and [`users`]. It gets its
-//! input and a view of the components that it reads, and queues its outputs. This crate adds only what
-//! concerns several of them:
+//! input and a view of the components that it reads, and queues its outputs. This crate adds only
+//! what concerns several of them:
 //!
 //! * `components` builds those views, and `router` passes the outputs on through one queue.
 //! * `inputs` has the inputs of the caller, and `lifecycle` the start and the shutdown.

@@ -66,7 +66,8 @@ pub enum Output {
         /// of its shard has answered.
         zone: Option<Arc<Zone>>,
     },
-    /// Verify these proofs of decisions from before the ledger, with [`crate::MembershipCommands::extend_legacy`].
+    /// Verify these proofs of decisions from before the ledger, with
+    /// [`crate::MembershipCommands::extend_legacy`].
     Proofs(Vec<minicbor::bytes::ByteVec>),
     /// A state change, for the log.
     Event(Event),

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! This is the suspicion of SWIM (Das, Gupta, Motivala, DSN 2002), with the sequence of the link
-//! state as the incarnation number. In a large network the leaves report no absences: each has sessions with
-//! lighthouses, which do.
+//! state as the incarnation number. In a large network the leaves report no absences: each has
+//! sessions with lighthouses, which do.
 
 use crate::limits::{GUEST_ONLINE_TIME, LAST_SEEN_DELAY, LAST_SEEN_INTERVAL, REFUTATION_PAUSE};
 use crate::{PresenceCommands, PresenceOutput, PresenceQueries};

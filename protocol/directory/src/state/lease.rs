@@ -58,8 +58,8 @@ pub fn encode_leases(leases: &Leases) -> Zeroizing<Vec<u8>> {
     })
 }
 
-/// Decodes [`component::state::StateFile::Leases`]. Signatures are not verified again, and malformed records
-/// are skipped.
+/// Decodes [`component::state::StateFile::Leases`]. Signatures are not verified again, and
+/// malformed records are skipped.
 ///
 /// # Errors
 /// [`StateError::Malformed`].

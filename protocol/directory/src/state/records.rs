@@ -40,8 +40,8 @@ pub fn encode_record_changes(changes: &[(u64, Option<Record>)]) -> Zeroizing<Vec
     Zeroizing::new(changes.iter().flat_map(item).collect())
 }
 
-/// Decodes [`component::state::StateFile::Records`]. Signatures are not verified again, and malformed records
-/// are skipped.
+/// Decodes [`component::state::StateFile::Records`]. Signatures are not verified again, and
+/// malformed records are skipped.
 ///
 /// # Errors
 /// [`StateError::Malformed`].

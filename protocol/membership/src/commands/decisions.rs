@@ -47,8 +47,8 @@ impl MembershipCommands<'_> {
         )
     }
 
-    /// Answers [`crate::MembershipOutput::Proofs`]. `extend` gets the present legacy and the ledger, and
-    /// returns a legacy with the valid proofs, if any of them is new.
+    /// Answers [`crate::MembershipOutput::Proofs`]. `extend` gets the present legacy and the
+    /// ledger, and returns a legacy with the valid proofs, if any of them is new.
     pub fn extend_legacy(
         &mut self,
         extend: impl FnOnce(&Legacy, &Ledger) -> Option<Legacy>,

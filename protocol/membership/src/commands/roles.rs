@@ -134,8 +134,8 @@ impl MembershipQueries<'_> {
         Ok(claims)
     }
 
-    /// Finds a node, and makes every check of [`MembershipCommands::revoke`]. Changes nothing. It also finds a
-    /// former machine that has left invites or devices behind.
+    /// Finds a node, and makes every check of [`MembershipCommands::revoke`]. Changes nothing. It
+    /// also finds a former machine that has left invites or devices behind.
     ///
     /// # Errors
     /// [`CommandError`].

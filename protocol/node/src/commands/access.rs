@@ -181,7 +181,7 @@ impl AccessCommands<'_> {
         self.node.tables.outdate();
     }
 
-    /// Notes that the caller answers [`crate::commands::access::AccessCommands::poll_rego`] by evaluating the
+    /// Notes that the caller answers [`Self::poll_rego`] by evaluating the
     /// documents, and reports that to the network.
     pub fn handle_rego_support(&mut self, now: Instant) {
         self.node.access.handle_rego_support();
@@ -189,7 +189,7 @@ impl AccessCommands<'_> {
     }
 
     /// Questions for the Rego documents. Call it after [`crate::Node::poll_output`], and answer
-    /// with [`crate::commands::access::AccessCommands::handle_rego`].
+    /// with [`Self::handle_rego`].
     pub fn poll_rego(&mut self) -> Option<RegoRequest> {
         self.node.access.poll_rego()
     }

@@ -43,8 +43,8 @@ impl CertificatesCommands<'_> {
     }
 
     /// Requests the certificate of this node's name or of one of its services, and renews it for as
-    /// long as the node has that name. [`component::Event::Certified`] reports each new certificate.
-    /// HTTPS services need no request.
+    /// long as the node has that name. [`component::Event::Certified`] reports each new
+    /// certificate. HTTPS services need no request.
     ///
     /// # Errors
     /// If this node cannot have a certificate for the name.

@@ -38,7 +38,7 @@ impl NamingCommands<'_> {
         Ok(())
     }
 
-    /// Like [`crate::commands::naming::NamingCommands::publish`], for services from the configuration. They are not
+    /// Like [`Self::publish`], for services from the configuration. They are not
     /// written to disk, and if another node owns the name, this node waits until it becomes free.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use registry::ZoneGuest;
 use std::time::Instant;
 use wire::Name;
 
-/// The result of [`crate::commands::naming::NamingCommands::revoke_guest`].
+/// The result of [`Self::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRevocation {
     /// The guest.
@@ -31,7 +31,7 @@ impl NamingCommands<'_> {
             .map(drop)
     }
 
-    /// Like [`crate::commands::naming::NamingCommands::add_guest`], for a guest that ends with this Node. Returns its
+    /// Like [`Self::add_guest`], for a guest that ends with this Node. Returns its
     /// position.
     ///
     /// # Errors

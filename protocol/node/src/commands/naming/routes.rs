@@ -84,8 +84,8 @@ impl NamingCommands<'_> {
         )
     }
 
-    /// Revokes the approval of [`Self::approve_route`]. An advertised route is also declined, so that
-    /// it does not wait for an admin.
+    /// Revokes the approval of [`Self::approve_route`]. An advertised route is also declined, so
+    /// that it does not wait for an admin.
     ///
     /// # Errors
     /// [`CommandError`]; the state is unchanged.
