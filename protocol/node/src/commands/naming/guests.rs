@@ -8,7 +8,7 @@ use registry::ZoneGuest;
 use std::time::Instant;
 use wire::Name;
 
-/// The result of [`Self::revoke_guest`].
+/// The result of [`NamingCommands::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRevocation {
     /// The guest.
