@@ -98,6 +98,7 @@ use handshake::responder::Responder;
 use keepalive::Keepalive;
 use keys::{Identity, Random, Secrets};
 use link_state::LinkStates;
+use membership::Connections;
 use membership::{Members, Membership};
 use nat::Remote;
 use path_mtu::InterfaceMtu;
@@ -248,12 +249,8 @@ impl<'a> Context<'a> {
 
     /// The addresses that a node advertises in its member record.
     fn announced_candidates(&self, node: &NodeId) -> Vec<Candidate> {
-        match self.transport.peers.get(node) {
-            Some(peer) => peer.paths.candidates.announced().to_vec(),
-            None => self
-                .members
-                .recorded_candidates(node, self.directory.registry()),
-        }
+        let (peers, registry) = (&self.transport.peers, self.directory.registry());
+        peers.announced_candidates(node, self.members, registry)
     }
 
     /// Sends a ping to a peer, over its primary path unless `to` is given.

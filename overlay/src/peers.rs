@@ -417,6 +417,14 @@ impl Connections for Peers {
     fn anchors(&self, topology: &Topology) -> Vec<NodeId> {
         self.anchors(topology)
     }
+
+    fn is_connected(&self, node: &NodeId) -> bool {
+        self.get(node).is_some_and(Peer::is_connected)
+    }
+
+    fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
+        self.direct_remote(node)
+    }
 }
 
 fn file(file: &mut BTreeSet<NodeId>, node: NodeId, belongs: bool) {

@@ -192,7 +192,10 @@ impl Membership {
 
     /// The addresses that a member advertises, or else the one at which we reach it.
     pub(super) fn dialled_at(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
-        let mut candidates = self.announced_candidates(node, context);
+        let mut candidates =
+            context
+                .peers
+                .announced_candidates(node, &self.members, context.registry);
         candidates.retain(|candidate| {
             !context
                 .naming
@@ -203,14 +206,6 @@ impl Membership {
             candidates.extend(remote.and_then(|remote| remote.candidate()));
         }
         public_first(candidates)
-    }
-
-    /// The addresses that a node advertises in its member record.
-    fn announced_candidates(&self, node: &NodeId, context: &Context<'_>) -> Vec<Candidate> {
-        match context.peers.contact(node) {
-            Some(contact) => contact.candidates,
-            None => self.members.recorded_candidates(node, context.registry),
-        }
     }
 
     /// The numbers of the joiners that we relay for.

@@ -213,7 +213,7 @@ impl Membership {
         })
     }
 
-    /// Records that these setbacks need no more attention.
+    /// Writes the entries that dismiss these setbacks.
     pub fn write_dismissals(
         &mut self,
         setbacks: &[Setback],

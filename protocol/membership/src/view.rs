@@ -90,16 +90,22 @@ pub trait Connections {
     fn links(&self) -> Vec<(NodeId, u32)>;
     /// The anchors among them, nearest first.
     fn anchors(&self, topology: &Topology) -> Vec<NodeId>;
-
     /// Whether there is a session with a node, and a path to it.
-    fn is_connected(&self, node: &NodeId) -> bool {
-        self.has_session(node) && self.primary(node).is_some()
-    }
-
+    fn is_connected(&self, node: &NodeId) -> bool;
     /// The address of a connected peer that we reach without a hop.
-    fn direct_remote(&self, node: &NodeId) -> Option<Remote> {
-        let primary = self.primary(node).filter(Remote::is_direct)?;
-        self.has_session(node).then_some(primary)
+    fn direct_remote(&self, node: &NodeId) -> Option<Remote>;
+
+    /// The addresses that a node advertises in its member record.
+    fn announced_candidates(
+        &self,
+        node: &NodeId,
+        members: &Members,
+        registry: &Registry,
+    ) -> Vec<Candidate> {
+        match self.contact(node) {
+            Some(contact) => contact.candidates,
+            None => members.recorded_candidates(node, registry),
+        }
     }
 }
 

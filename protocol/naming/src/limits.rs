@@ -15,7 +15,7 @@ pub const ATTEST_STEP: Duration = Duration::from_secs(4);
 /// attestations.
 pub const ATTEST_STEPS_MAX: u32 = 7;
 /// Attestations that an admin signs in one review, at most one review per [`ATTEST_PAUSE`]: other
-/// nodes forward no more.
+/// nodes do not forward records faster.
 pub const ATTEST_AT_ONCE: usize = 16;
 /// An attestation is withdrawn this long after its claim disappeared. The owner may lack valid
 /// credentials for a moment, for example after the admin that signed them was revoked.

@@ -29,7 +29,7 @@ impl Members {
 
     /// The addresses in a node's member record.
     #[must_use]
-    pub fn recorded_candidates(&self, node: &NodeId, registry: &Registry) -> Vec<Candidate> {
+    pub(crate) fn recorded_candidates(&self, node: &NodeId, registry: &Registry) -> Vec<Candidate> {
         let record = registry.get(&Key::only(Kind::Member, *node));
         match record.map(|record| record.content(&self.id())) {
             Some(Ok(Content::Member { candidates, .. })) => candidates,
