@@ -53,9 +53,10 @@ pub use start::{Member, Mode, Opened, can_create_tun};
 pub use crate::dial::Dialer;
 pub use crate::dns::{Counters as DnsCounters, DnsView, ViewData, is_answerable};
 pub use crate::driver::{
-    Closed, Driver, Effect, Event, FirewallView, GuestEndpoints, GuestState, Instruction, Launch,
-    Lookups, OutsideView, Pings, Pong, Progress, Prompter, Reachability, Report, Rotated, Services,
-    Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch, speedtest, vwire_devices,
+    Closed, ConnectivityView, Driver, Effect, Event, FirewallView, GuestEndpoints, GuestState,
+    Instruction, Launch, Lookups, OutsideView, Pings, Pong, Progress, Prompter, Report, Rotated,
+    Services, Shutdown, Snapshots, StartParams, Withdrawn, ZONES_MAX, ZoneWatch, speedtest,
+    vwire_devices,
 };
 pub use crate::error::{CallError, CallErrorKind, Pending};
 pub use crate::flow_table::FlowTable;

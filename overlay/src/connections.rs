@@ -17,7 +17,7 @@
 //! In an open network:
 //!
 //! ```text
-//! unlisted member   keeps sessions with its uplinks, and connects to services; no node dials it
+//! unlisted member   keeps sessions with its supernodes, and connects to services; no node dials it
 //! listed member     connects to other listed members as in any network, and accepts unlisted ones
 //! invited member    also keeps sessions with the admins, to relay enrolments
 //! ```
@@ -34,8 +34,8 @@ use component::PeerState;
 use directory::Directory;
 use directory::limits::{ANCHORS_TARGET, LIGHTHOUSES_MAX, NEIGHBOUR_TRIES, WEB_LIGHTHOUSES};
 use fastpath::Vwires;
-use membership::limits::{FULL_MESH_MAX, UPLINKS_TARGET};
-use membership::open::Uplinks;
+use membership::limits::{FULL_MESH_MAX, SUPERNODES_TARGET};
+use membership::open::Supernodes;
 use nat::Topology;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -457,8 +457,8 @@ impl KeepReason {
 struct OpenConnections {
     /// Whether we keep sessions with all listed peers.
     is_full_mesh: bool,
-    uplinks: Uplinks,
-    /// Our uplinks, and when to choose again. While records arrive, the best ones change faster
+    supernodes: Supernodes,
+    /// Our supernodes, and when to choose again. While records arrive, the best ones change faster
     /// than handshakes finish.
     chosen: Vec<NodeId>,
     next_choice: Instant,
@@ -470,7 +470,7 @@ impl OpenConnections {
     fn new(seed: u64, now: Instant) -> Self {
         Self {
             is_full_mesh: false,
-            uplinks: Uplinks::new(seed),
+            supernodes: Supernodes::new(seed),
             chosen: vec![],
             next_choice: now,
             dialable_hops_version: 0,
@@ -505,26 +505,26 @@ impl OpenConnections {
             kept.extend(&context.membership.settings().pools);
         }
 
-        // No node dials an unlisted member, so it keeps sessions with a few uplinks.
+        // No node dials an unlisted member, so it keeps sessions with a few supernodes.
         if !members.is_listed(&context.own) {
             for peer in peers.missing().filter(|peer| is_silent(peer)) {
-                self.uplinks.handle_failure(peer.node);
+                self.supernodes.handle_failure(peer.node);
             }
-            self.uplinks
+            self.supernodes
                 .retain_failures(|node| peers.get(node).is_some_and(|peer| !peer.is_connected()));
             let is_connected = |node| peers.get(node).is_some_and(Peer::is_connected);
             let version = topology.dialable_hops_version();
             let may_improve =
                 version != self.dialable_hops_version || !self.chosen.iter().all(is_connected);
 
-            // While records arrive, the best uplinks change faster than handshakes finish, so a
+            // While records arrive, the best supernodes change faster than handshakes finish, so a
             // complete choice holds for a while.
-            if self.chosen.len() < UPLINKS_TARGET || (may_improve && now >= self.next_choice) {
+            if self.chosen.len() < SUPERNODES_TARGET || (may_improve && now >= self.next_choice) {
                 self.dialable_hops_version = version;
                 let reachable = context.directory.reachable();
                 let listed = reachable.iter().filter(|node| members.is_listed(node));
                 self.chosen = self
-                    .uplinks
+                    .supernodes
                     .choose(listed.map(|node| (*node, topology.is_dialable_hop(node))));
                 self.next_choice = now + CONNECTIONS_INTERVAL;
             }

@@ -7,9 +7,9 @@ use platform::poll::Timer;
 use platform::underlay::{NetworkChanges, Underlay};
 use tokio::sync::mpsc::Receiver;
 
+use super::connectivity::ConnectivityEvent;
 use super::discovery::DiscoveryEvent;
 use super::enrol::Joined;
-use super::reachability::ReachabilityEvent;
 use super::services::ServiceEvent;
 use crate::dns::LookupRequest;
 use crate::worker::ToNode;
@@ -26,7 +26,7 @@ pub(super) enum InputKind {
     Worker(Option<ToNode>),
     DnsLookup(LookupRequest),
     Discovery(DiscoveryEvent),
-    Reachability(ReachabilityEvent),
+    Connectivity(ConnectivityEvent),
     /// Addresses, links or routes have changed, or which interfaces are metered.
     Network,
     /// Another program may have changed our settings.
@@ -40,12 +40,12 @@ pub(super) enum InputKind {
     Deadline,
 }
 
-impl From<ReachabilityEvent> for InputKind {
-    fn from(event: ReachabilityEvent) -> Self {
-        if matches!(event, ReachabilityEvent::Metered) {
+impl From<ConnectivityEvent> for InputKind {
+    fn from(event: ConnectivityEvent) -> Self {
+        if matches!(event, ConnectivityEvent::Metered) {
             Self::Network
         } else {
-            Self::Reachability(event)
+            Self::Connectivity(event)
         }
     }
 }
@@ -58,7 +58,7 @@ impl InputKind {
             self,
             Self::Worker(_)
                 | Self::Discovery(_)
-                | Self::Reachability(_)
+                | Self::Connectivity(_)
                 | Self::Firewall
                 | Self::Service(ServiceEvent::Verdict(_))
                 | Self::Deadline

@@ -16,6 +16,7 @@
 
 mod commands;
 mod components;
+mod connectivity;
 mod discovery;
 pub(crate) mod enrol;
 mod events;
@@ -35,7 +36,6 @@ mod params;
 mod ping;
 mod progress;
 mod prompter;
-mod reachability;
 mod report;
 mod requests;
 mod reservations;
@@ -64,7 +64,7 @@ pub use outside::OutsideView;
 pub use ping::{Pings, Pong};
 pub use progress::Progress;
 pub use prompter::{Instruction, Prompter};
-pub use report::{Reachability, Report};
+pub use report::{ConnectivityView, Report};
 pub use rotation::Rotated;
 pub use services::{Services, Withdrawn};
 pub use snapshots::{Snapshots, ZONES_MAX};
@@ -125,7 +125,7 @@ pub struct Driver {
     network: Network,
     host: HostManager,
     firewall: Firewall,
-    reach: reachability::Reachability,
+    reach: connectivity::Connectivity,
     discovery: Discovery,
     nat64: Nat64Discovery,
     settings: config::Settings,
@@ -177,7 +177,7 @@ impl Driver {
         let (lookup, lookups) = channel(LOOKUPS_MAX);
 
         let reach =
-            reachability::Reachability::start(&settings, underlay.clone(), device.name(), port);
+            connectivity::Connectivity::start(&settings, underlay.clone(), device.name(), port);
         let snapshots = Snapshots::new(&node, lookup.clone());
         let names = NameSources {
             zone: snapshots.zone(),
@@ -329,7 +329,7 @@ impl Driver {
             InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
             InputKind::Discovery(event) => self.discovery.handle_event(event, node),
-            InputKind::Reachability(event) => self.reach.handle_event(event, &self.shared, node),
+            InputKind::Connectivity(event) => self.reach.handle_event(event, &self.shared, node),
             InputKind::Network => {
                 // Packets may be leaving through an excluded interface, so this comes first.
                 self.reach.refresh_uplinks(node).await;

@@ -82,8 +82,8 @@ impl Driver {
         let dht = self.discovery.dht_view(&self.node);
         let address = self.settings.addresses.advertise.first();
         let url = self.settings.stream.served_url();
-        let mut reachability = self.reach.view(dht);
-        reachability.streams.retain(|_, other_end| match other_end {
+        let mut connectivity = self.reach.view(dht);
+        connectivity.streams.retain(|_, other_end| match other_end {
             StreamAddress::Ip(address) => !self.node.peering().is_neighbour(address.ip()),
             StreamAddress::Url(_) => true,
         });
@@ -99,8 +99,8 @@ impl Driver {
 
         Surroundings {
             is_offline: self.is_offline(),
-            port_mapping: reachability.port_mapping,
-            streams: reachability.streams,
+            port_mapping: connectivity.port_mapping,
+            streams: connectivity.streams,
             advertised: address
                 .map(ToString::to_string)
                 .or(url.map(ToString::to_string)),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use node::{DhtView, PortMappingView, StreamAddress};
 
-use super::reachability;
+use super::connectivity;
 use crate::dns;
 use crate::host::{HostManager, NameServiceView};
 use crate::worker::Shared;
@@ -27,7 +27,7 @@ pub struct Report {
     /// Addresses from the configuration that others may dial.
     pub advertised: Vec<SocketAddr>,
     /// How the machine is found and reached.
-    pub reachability: Reachability,
+    pub connectivity: ConnectivityView,
     /// The DNS server, if it is running.
     pub dns: Option<NameServiceView>,
     /// Its queries since the start.
@@ -44,7 +44,7 @@ pub struct Report {
 
 /// The state of port mapping, the DHT and TCP streams. By default, everything is unknown.
 #[derive(Debug, Default, Clone)]
-pub struct Reachability {
+pub struct ConnectivityView {
     /// The port mapping on the router.
     pub port_mapping: PortMappingView,
     /// The DHT client.
@@ -58,7 +58,7 @@ pub struct Reachability {
 impl Report {
     pub(super) fn new(
         host: &HostManager,
-        reach: &reachability::Reachability,
+        reach: &connectivity::Connectivity,
         dht: DhtView,
         shared: &Shared,
     ) -> Self {
@@ -73,7 +73,7 @@ impl Report {
                 .iter()
                 .map(wire::Candidate::socket_address)
                 .collect(),
-            reachability: reach.view(dht),
+            connectivity: reach.view(dht),
             dns: host.name_service(),
             dns_counters: host.dns_counters(),
             guest_key: shared.guests.public_key(),

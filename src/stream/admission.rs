@@ -43,7 +43,7 @@ pub(super) enum AdmissionError {
 
 /// The counts and rates of all connections.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct ConnectionLimiter {
     accepted: Quota<Source>,
     /// Connections of reverse proxies whose request has not arrived yet.
     forwarded: Quota<()>,
@@ -53,7 +53,7 @@ pub(super) struct Ledger {
     prefixes: BTreeMap<Source, TokenBucket>,
 }
 
-impl Default for Ledger {
+impl Default for ConnectionLimiter {
     fn default() -> Self {
         Self {
             accepted: Quota::with_total(ACCEPTED_PER_PREFIX_MAX, ACCEPTED_MAX),
@@ -66,7 +66,7 @@ impl Default for Ledger {
     }
 }
 
-impl Ledger {
+impl ConnectionLimiter {
     /// Admits a connection from `ip`, or rejects it. A rejected connection does not count against
     /// the limits.
     pub(super) fn accept(&mut self, ip: IpAddr, now: Instant) -> Result<Permit, AdmissionError> {
@@ -145,28 +145,28 @@ mod tests {
             ("192.0.2.1", "::ffff:192.0.2.1", "192.0.2.2"),
             ("2001:db8::1", "2001:db8::ffff:2:3:4", "2001:db8:0:1::1"),
         ] {
-            let mut ledger = Ledger::default();
+            let mut limiter = ConnectionLimiter::default();
             let now = clock::now();
             let mut permits: Vec<_> = (0..16)
-                .map(|_| ledger.accept(ip(one), now).unwrap())
+                .map(|_| limiter.accept(ip(one), now).unwrap())
                 .collect();
             assert_eq!(
-                ledger.accept(ip(same), now).err(),
+                limiter.accept(ip(same), now).err(),
                 Some(AdmissionError::PrefixFull)
             );
-            let _other = ledger.accept(ip(other), now).unwrap();
+            let _other = limiter.accept(ip(other), now).unwrap();
             permits.pop();
-            let _same = ledger.accept(ip(same), now).unwrap();
-            assert_eq!(ledger.counts(), (17, 0));
+            let _same = limiter.accept(ip(same), now).unwrap();
+            assert_eq!(limiter.counts(), (17, 0));
         }
     }
 
     #[test]
     fn clients_of_a_reverse_proxy_do_not_share_its_limit() {
-        let mut ledger = Ledger::default();
+        let mut limiter = ConnectionLimiter::default();
         let now = clock::now();
         let mut forward =
-            |port, client| ledger.accept_forwarded((ip("127.0.0.1"), port).into(), client, now);
+            |port, client| limiter.accept_forwarded((ip("127.0.0.1"), port).into(), client, now);
         let _unnamed: Vec<_> = (0..40).map(|port| forward(port, None).unwrap()).collect();
         let attacker = Some(ip("192.0.2.1"));
         let _attackers: Vec<_> = (40..56)
@@ -181,37 +181,37 @@ mod tests {
 
     #[test]
     fn accepts_at_most_256_connections() {
-        let mut ledger = Ledger::default();
+        let mut limiter = ConnectionLimiter::default();
         let mut now = clock::now();
         let mut permits = vec![];
         for i in 0..=255 {
             now += PAUSE;
-            permits.push(ledger.accept(ip(&format!("192.0.2.{i}")), now).unwrap());
+            permits.push(limiter.accept(ip(&format!("192.0.2.{i}")), now).unwrap());
         }
         now += PAUSE;
         assert_eq!(
-            ledger.accept(ip("198.51.100.1"), now).err(),
+            limiter.accept(ip("198.51.100.1"), now).err(),
             Some(AdmissionError::Full)
         );
         permits.pop();
-        ledger.accept(ip("198.51.100.1"), now).unwrap();
+        limiter.accept(ip("198.51.100.1"), now).unwrap();
     }
 
     #[test]
     fn dialled_connections_have_a_separate_limit() {
-        let ledger = Ledger::default();
-        let mut permits: Vec<_> = (0..DIALLED_MAX).map(|_| ledger.dial().unwrap()).collect();
-        assert!(ledger.dial().is_none());
-        assert_eq!(ledger.counts(), (0, DIALLED_MAX));
+        let limiter = ConnectionLimiter::default();
+        let mut permits: Vec<_> = (0..DIALLED_MAX).map(|_| limiter.dial().unwrap()).collect();
+        assert!(limiter.dial().is_none());
+        assert_eq!(limiter.counts(), (0, DIALLED_MAX));
         permits.pop();
-        assert!(ledger.dial().is_some());
+        assert!(limiter.dial().is_some());
     }
 
     #[test]
     fn only_the_source_that_reconnects_too_fast_is_rejected() {
-        let mut ledger = Ledger::default();
+        let mut limiter = ConnectionLimiter::default();
         let mut now = clock::now();
-        let mut come_and_go = |from: &str, now| ledger.accept(ip(from), now).map(drop);
+        let mut come_and_go = |from: &str, now| limiter.accept(ip(from), now).map(drop);
         for _ in 0..PREFIX_BURST {
             come_and_go("192.0.2.1", now).unwrap();
         }
@@ -230,15 +230,15 @@ mod tests {
 
     #[test]
     fn the_total_accept_rate_and_the_tracked_prefixes_are_limited() {
-        let mut ledger = Ledger::default();
+        let mut limiter = ConnectionLimiter::default();
         let mut now = clock::now();
         let mut accepted = 0;
         for i in 0..20_000_u32 {
-            match ledger.accept(IpAddr::V4(i.into()), now) {
+            match limiter.accept(IpAddr::V4(i.into()), now) {
                 Ok(_permit) => accepted += 1,
                 Err(refusal) => assert_eq!(refusal, AdmissionError::TooFast),
             }
-            assert!(ledger.prefixes.len() <= PREFIXES_MAX);
+            assert!(limiter.prefixes.len() <= PREFIXES_MAX);
             now += Duration::from_millis(5);
         }
         // The burst, then one connection every 50 ms for 100 s. The last interval is not complete.

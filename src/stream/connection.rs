@@ -98,7 +98,7 @@ async fn answer(
 
     // A reverse proxy ends TLS. Whatever passes it on cannot have written the headers.
     if is_proxy && tls::is_offered(&stream).await? {
-        permit = lock(&shared.ledger)
+        permit = lock(&shared.limiter)
             .accept(remote.ip(), clock::now())
             .map_err(refused)?;
         is_proxy = false;
@@ -111,7 +111,7 @@ async fn answer(
     } = upgrade::answer(&mut connection).await?;
 
     if is_proxy {
-        permit = lock(&shared.ledger)
+        permit = lock(&shared.limiter)
             .accept_forwarded(remote, forwarded_for, clock::now())
             .map_err(refused)?;
     }

@@ -29,7 +29,7 @@ use tokio::sync::mpsc;
 
 use crate::reach::uplinks::Uplinks;
 use crate::sync::{Task, lock};
-use admission::Ledger;
+use admission::ConnectionLimiter;
 use dial::Dial;
 use limits::{EVENTS_MAX, Timing};
 
@@ -128,7 +128,7 @@ pub(crate) enum CloseReason {
 /// The state that the tasks of all connections share.
 struct Shared {
     outbound: Arc<StreamSender>,
-    ledger: Mutex<Ledger>,
+    limiter: Mutex<ConnectionLimiter>,
     /// Why dialling has failed since the last success.
     dial_error: Mutex<Option<DialError>>,
     /// The interfaces that new streams may use.
@@ -166,7 +166,7 @@ impl Streams {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let shared = Arc::new(Shared {
             outbound: Arc::default(),
-            ledger: Mutex::default(),
+            limiter: Mutex::default(),
             dial_error: Mutex::default(),
             uplinks: ArcSwap::default(),
             events: sender,
@@ -266,7 +266,7 @@ impl Streams {
     }
 
     fn start(&self, dial: Dial) -> Option<u32> {
-        let permit = lock(&self.shared.ledger).dial()?;
+        let permit = lock(&self.shared.limiter).dial()?;
         let stream = self.shared.outbound.register();
         let number = stream.number;
         tokio::spawn(connection::dial(
@@ -306,7 +306,7 @@ impl Streams {
     #[must_use]
     #[cfg(test)]
     pub(crate) fn counts(&self) -> (usize, usize) {
-        lock(&self.shared.ledger).counts()
+        lock(&self.shared.limiter).counts()
     }
 }
 

@@ -135,8 +135,8 @@ impl StreamServer {
 
                     let is_proxy = is_forwarded && is_nearby(remote, local);
                     let admitted = match is_proxy {
-                        true => lock(&shared.ledger).accept_proxy(clock::now()),
-                        false => lock(&shared.ledger).accept(remote.ip(), clock::now()),
+                        true => lock(&shared.limiter).accept_proxy(clock::now()),
+                        false => lock(&shared.limiter).accept(remote.ip(), clock::now()),
                     };
 
                     match admitted {

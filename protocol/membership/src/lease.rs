@@ -6,7 +6,7 @@
 use super::{Context, Membership, MembershipOutput};
 use crate::joiner::{JoinError, JoinOutput, Joiner, Renewal};
 use crate::limits::{
-    ENTRY_NODES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, UPLINK_OFFER_S,
+    ENTRY_NODES_MAX, LEASE_PAUSE, LEASE_RETRY, PUBLIC_MEMBERS_DEFAULT, SUPERNODE_OFFER_S,
 };
 use crate::members::has_lease_ended;
 use dht::session::Event as DhtEvent;
@@ -79,7 +79,7 @@ impl Membership {
         let has_new_offer =
             is_large && is_unlisted && listing.is_some() && self.lease.asked.is_none();
         let is_offer_due =
-            has_new_offer && context.network_s >= not_before_s.saturating_add(UPLINK_OFFER_S);
+            has_new_offer && context.network_s >= not_before_s.saturating_add(SUPERNODE_OFFER_S);
         // If the lease seems to lie in the future, our clock cannot tell when it ends.
         let is_due =
             left_s <= life_s / 2 || context.network_s.saturating_add(CLOCK_SKEW_S) < *not_before_s;

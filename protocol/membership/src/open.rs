@@ -1,5 +1,5 @@
 //! The decisions of an open network that need no Node: its settings, an admin's places, and a
-//! member's uplinks.
+//! member's supernodes.
 //!
 //! A machine that joins with the public link is a *public* member. Its credential is a short lease,
 //! which it renews with another enrolment. It is *unlisted* unless its credential says otherwise:
@@ -8,9 +8,9 @@
 
 mod places;
 mod settings;
-mod uplinks;
+mod supernodes;
 
 pub use places::{Applicant, Grant, Places, StoredPlaces};
 pub(crate) use settings::{ADMISSION, LIMIT, pools};
 pub use settings::{AdminAllocation, Settings, first_policy};
-pub use uplinks::Uplinks;
+pub use supernodes::Supernodes;

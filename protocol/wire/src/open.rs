@@ -79,7 +79,7 @@ pub enum Listing {
     Publisher,
     /// It can be dialled, and forwards records to unlisted members.
     #[n(1)]
-    Uplink,
+    Supernode,
 }
 
 /// The public link of a network, as the member `issuer` prints it.

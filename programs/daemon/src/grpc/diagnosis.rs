@@ -72,7 +72,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
             let bootstrap = driver.settings().dht.bootstrap.as_deref();
             Ok(netcheck::netcheck(
                 &driver.peering().netcheck(clock::now()),
-                &driver.report().reachability,
+                &driver.report().connectivity,
                 bootstrap.unwrap_or_default(),
                 &driver.outside().access,
             ))
@@ -97,7 +97,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
             false => self.wait(move |driver| driver.ping(&node, timeout)).await?,
         };
 
-        let reachability = self.run(|driver| Ok(driver.report().reachability)).await?;
+        let connectivity = self.run(|driver| Ok(driver.report().connectivity)).await?;
         Ok(Response::new(api::PingReply {
             node: pong.peer.name.to_string(),
             id: pong.peer.node.to_string(),
@@ -110,7 +110,7 @@ impl api::diagnosis_server::Diagnosis for ControlThread {
                 Some(pong.round_trip),
                 None,
                 None,
-                &reachability,
+                &connectivity,
             )),
         }))
     }
@@ -142,7 +142,7 @@ fn why(driver: &Driver, selector: &str) -> Result<api::WhyReply, CommandError> {
         .why(&node, clock::now())
         .ok_or(CommandError::Oneself(name))?;
     let roles = driver.naming().roles_of(&node);
-    Ok(netcheck::why(&why, &roles, &driver.report().reachability))
+    Ok(netcheck::why(&why, &roles, &driver.report().connectivity))
 }
 
 #[cfg(test)]

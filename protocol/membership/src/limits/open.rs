@@ -35,21 +35,21 @@ pub const PREFIX_PART: u32 = 16;
 pub const PREFIX_PLACES_MIN: u32 = 4;
 /// Places that a /24 or /48 never exceeds: a classroom.
 pub const PREFIX_PLACES_MAX: u32 = 32;
-/// Public members that are listed as publishers, and as many as uplinks. Every node holds their
+/// Public members that are listed as publishers, and as many as supernodes. Every node holds their
 /// records, and together they take half of `PEERS_MAX`.
 pub const LISTED_MAX: u32 = 1024;
 /// Publishers in one /16 or /32, per admin, so that one provider's customers cannot take all
 /// listings.
 pub const PREFIX_PUBLISHERS_MAX: u32 = 32;
-/// Uplinks in one /16 or /32, per admin, so that the uplinks of a member rarely have the same
+/// Supernodes in one /16 or /32, per admin, so that the supernodes of a member rarely have the same
 /// operator.
-pub const PREFIX_UPLINKS_MAX: u32 = 2;
-/// An admin lists one uplink for this many places. Each then serves about a third of
+pub const PREFIX_SUPERNODES_MAX: u32 = 2;
+/// An admin lists one supernode for this many places. Each then serves about a third of
 /// `UNLISTED_PEERS_MAX`.
-pub const PLACES_PER_UPLINK: u32 = 256;
-/// In a large network, a member offers to be an uplink after this many seconds, so that uplinks
-/// keep up with a rush.
-pub const UPLINK_OFFER_S: u64 = 120;
+pub const PLACES_PER_SUPERNODE: u32 = 256;
+/// In a large network, a member offers to be a supernode after this many seconds, so that
+/// supernodes keep up with a rush.
+pub const SUPERNODE_OFFER_S: u64 = 120;
 /// An admin writes its places at the latest after this many new ones. After a restart it skips
 /// twice as many addresses, because a write may have been under way.
 pub const PLACES_UNWRITTEN_MAX: u32 = 1024;
@@ -57,7 +57,7 @@ pub const PLACES_UNWRITTEN_MAX: u32 = 1024;
 pub const PLACES_DELAY: Duration = Duration::from_secs(60);
 
 /// Listed members with which an unlisted one keeps sessions: one may leave at any time.
-pub const UPLINKS_TARGET: usize = 2;
+pub const SUPERNODES_TARGET: usize = 2;
 
 /// Refusals that a joiner blames on an entry node. An honest refusal still becomes final within
 /// seconds.

@@ -9,9 +9,9 @@
 
 use super::AdminAllocation;
 use crate::limits::{
-    ADDRESS_REST_S, LEASE_GROWTH, LEASE_S_MAX, LEASE_S_MIN, PLACES_PER_UPLINK,
+    ADDRESS_REST_S, LEASE_GROWTH, LEASE_S_MAX, LEASE_S_MIN, PLACES_PER_SUPERNODE,
     PLACES_UNWRITTEN_MAX, PREFIX_PART, PREFIX_PLACES_MAX, PREFIX_PLACES_MIN, PREFIX_PUBLISHERS_MAX,
-    PREFIX_UPLINKS_MAX,
+    PREFIX_SUPERNODES_MAX,
 };
 use fastpath::Prefix;
 use ipnet::Ipv4Net;
@@ -239,9 +239,9 @@ impl Places {
     fn may_list(&self, listing: Listing, prefix: Prefix, share: AdminAllocation) -> bool {
         let (most, most_of_prefix) = match listing {
             Listing::Publisher => (share.listings, PREFIX_PUBLISHERS_MAX),
-            Listing::Uplink => (
-                share.listings.min(self.taken() / PLACES_PER_UPLINK),
-                PREFIX_UPLINKS_MAX,
+            Listing::Supernode => (
+                share.listings.min(self.taken() / PLACES_PER_SUPERNODE),
+                PREFIX_SUPERNODES_MAX,
             ),
         };
         self.count(Group::Listed(listing)) < most

@@ -73,8 +73,8 @@ impl Node {
                 .published_services()
                 .next()
                 .map(|_| Listing::Publisher);
-            let can_be_uplink = self.peering.is_hop() && self.peering.may_be_dialled();
-            let listing = publisher.or(can_be_uplink.then_some(Listing::Uplink));
+            let can_be_supernode = self.peering.is_hop() && self.peering.may_be_dialled();
+            let listing = publisher.or(can_be_supernode.then_some(Listing::Supernode));
             self.with_membership(
                 |membership, context| membership.review_lease(listing, context, now),
                 now,

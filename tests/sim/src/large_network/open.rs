@@ -1,15 +1,15 @@
 //! A large open network whose public members come and go.
 //!
-//! Real: each admin's [`Places`] and share, each member's [`Uplinks`], and HyParView and Plumtree
-//! between listed members. Modelled: enrolments and the sessions of unlisted members, which take no
+//! Real: each admin's [`Places`] and share, each member's [`Supernodes`], and HyParView and
+//! Plumtree between listed members. Modelled: enrolments and the sessions of unlisted members, which take no
 //! time and cost the bytes in [`COSTS`]. Members act once a minute, and leave without notice.
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
 use fastpath::Prefix;
-use membership::open::{AdminAllocation, Applicant, Grant, Places, Settings, Uplinks};
+use membership::open::{AdminAllocation, Applicant, Grant, Places, Settings, Supernodes};
 use node::limits::{
-    ADDRESS_REST_S, CLOCK_SKEW_S, UNLISTED_PEERS_MAX, UPLINK_OFFER_S, UPLINKS_TARGET,
+    ADDRESS_REST_S, CLOCK_SKEW_S, SUPERNODE_OFFER_S, SUPERNODES_TARGET, UNLISTED_PEERS_MAX,
 };
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -19,10 +19,10 @@ use wire::open::Listing;
 
 /// Time between two steps, in seconds.
 const STEP_S: u64 = 60;
-/// Members whose uplinks work look for better ones at this interval, in seconds. Real ones do so
+/// Members whose supernodes work look for better ones at this interval, in seconds. Real ones do so
 /// sooner.
 const REVIEW_S: u64 = 600;
-/// Pairs of uplinks that a member tries in one step: it gives one up after about 10 s.
+/// Pairs of supernodes that a member tries in one step: it gives one up after about 10 s.
 const TRIES_PER_STEP: usize = 6;
 /// Members per thousand that can be dialled.
 const DIALLED_PER_MILLE: u32 = 100;
@@ -30,9 +30,9 @@ const DIALLED_PER_MILLE: u32 = 100;
 /// Bytes of UDP payload. `tests/sim/tests/open` checks that real Nodes stay within it.
 #[derive(Debug, Clone, Copy)]
 pub struct Costs {
-    /// Both ends of an idle session with an uplink, per second.
+    /// Both ends of an idle session with a supernode, per second.
     pub idle: u64,
-    /// An enrolment or a change of uplinks, with the new sessions and the policy.
+    /// An enrolment or a change of supernodes, with the new sessions and the policy.
     pub join: u64,
     /// The records of one listed member, on their way to one unlisted member.
     pub listing: u64,
@@ -60,7 +60,7 @@ pub struct Tally {
     pub bytes: u64,
     /// The sum of the time that all members were present, in seconds.
     pub member_s: u64,
-    /// The part of that time without an uplink.
+    /// The part of that time without a supernode.
     pub cut_off_s: u64,
     /// The most unlisted peers of one node.
     pub load_max: usize,
@@ -74,8 +74,8 @@ struct Public {
     renew_s: u64,
     /// Its number among the listed members.
     listed: Option<u32>,
-    ranking: Uplinks,
-    uplinks: Vec<NodeId>,
+    ranking: Supernodes,
+    supernodes: Vec<NodeId>,
 }
 
 /// The simulated network.
@@ -165,8 +165,12 @@ impl OpenNetwork {
         };
         for member in members.iter_mut().filter(|member| member.listed.is_none()) {
             self.connect(member, &all, &new);
-            self.tally.cut_off_s += if member.uplinks.is_empty() { STEP_S } else { 0 };
-            self.tally.bytes += member.uplinks.len() as u64 * COSTS.idle * STEP_S;
+            self.tally.cut_off_s += if member.supernodes.is_empty() {
+                STEP_S
+            } else {
+                0
+            };
+            self.tally.bytes += member.supernodes.len() as u64 * COSTS.idle * STEP_S;
             self.tally.bytes += (self.tally.listings - listings) * COSTS.listing;
         }
         self.tally.member_s += members.len() as u64 * STEP_S;
@@ -191,7 +195,7 @@ impl OpenNetwork {
             .count()
     }
 
-    /// Number of public members that have received a record, or whose uplink has.
+    /// Number of public members that have received a record, or whose supernode has.
     #[must_use]
     pub fn reached(&self, record: u64) -> usize {
         let holds = |at: u32| {
@@ -201,7 +205,7 @@ impl OpenNetwork {
         };
         self.members
             .iter()
-            .filter(|it| it.uplinks.iter().map(number).chain(it.listed).any(holds))
+            .filter(|it| it.supernodes.iter().map(number).chain(it.listed).any(holds))
             .count()
     }
 
@@ -232,13 +236,13 @@ impl OpenNetwork {
             admin: self.random.below(self.admins.len()),
             renew_s: 0,
             listed: None,
-            ranking: Uplinks::new(self.random.u64()),
-            uplinks: vec![],
+            ranking: Supernodes::new(self.random.u64()),
+            supernodes: vec![],
         };
         self.enrol(&mut member).then_some(())?;
         if self.random.per_mille(DIALLED_PER_MILLE) {
             (member.applicant.listing, member.renew_s) =
-                (Some(Listing::Uplink), self.unix_s + UPLINK_OFFER_S);
+                (Some(Listing::Supernode), self.unix_s + SUPERNODE_OFFER_S);
         }
         self.tally.joins += 1;
         self.tally.bytes += self.records.len() as u64 * COSTS.listing;
@@ -285,19 +289,19 @@ impl OpenNetwork {
         }
     }
 
-    /// Updates a member's uplinks. While they work, only a `new` listed member can outrank them.
+    /// Updates a member's supernodes. While they work, only a `new` listed member can outrank them.
     fn connect(&mut self, member: &mut Public, all: &[NodeId], new: &[NodeId]) {
         let working = member
-            .uplinks
+            .supernodes
             .iter()
             .filter(|node| self.listed.is_alive(number(node)))
             .count();
-        if working == UPLINKS_TARGET && new.is_empty() {
+        if working == SUPERNODES_TARGET && new.is_empty() {
             return;
         }
         let before = self.disconnect(member);
         let few = [&before, new].concat();
-        let mut candidates = if before.len() < UPLINKS_TARGET {
+        let mut candidates = if before.len() < SUPERNODES_TARGET {
             all
         } else {
             &few
@@ -311,7 +315,7 @@ impl OpenNetwork {
                 .ranking
                 .choose(candidates.iter().map(|node| (*node, true)));
             let (working, failed): (Vec<_>, Vec<_>) = chosen.into_iter().partition(accepts);
-            member.uplinks = working;
+            member.supernodes = working;
             if failed.is_empty() {
                 break;
             }
@@ -321,10 +325,10 @@ impl OpenNetwork {
             candidates = all;
         }
         member
-            .uplinks
+            .supernodes
             .iter()
             .for_each(|node| self.loads[number(node) as usize] += 1);
-        self.tally.bytes += if member.uplinks == before {
+        self.tally.bytes += if member.supernodes == before {
             0
         } else {
             COSTS.join
@@ -333,10 +337,10 @@ impl OpenNetwork {
 
     fn disconnect(&mut self, member: &mut Public) -> Vec<NodeId> {
         member
-            .uplinks
+            .supernodes
             .iter()
             .for_each(|node| self.loads[number(node) as usize] -= 1);
-        std::mem::take(&mut member.uplinks)
+        std::mem::take(&mut member.supernodes)
     }
 
     fn leave(&mut self, member: &mut Public) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hopmesh::engine::Reachability;
+use hopmesh::engine::ConnectivityView;
 use node::{MeshNode, MeshView, Netcheck, PortMappingView, Why, WhyAttempt, describe_nat};
 use problem::{Outside, Problem};
 use wire::{Dependence, HostPort, NatProfile, NodeId, Ports};
@@ -15,11 +15,11 @@ use crate::grpc::convert::{milliseconds, notice, notices, texts};
 /// nodes.
 pub(super) fn netcheck(
     view: &Netcheck,
-    reachability: &Reachability,
+    connectivity: &ConnectivityView,
     bootstrap: &[HostPort],
     outside: &Outside,
 ) -> api::NetcheckReply {
-    let problems = problems(view, reachability);
+    let problems = problems(view, connectivity);
     api::NetcheckReply {
         outside: Some(outside.into()),
         nat: Some(own_nat(&view.profile, view.public_ipv4.is_some())),
@@ -33,7 +33,7 @@ pub(super) fn netcheck(
             .collect(),
         reflexive: texts(&view.reflexive),
         candidates: texts(&view.candidates),
-        port_mapping: Some(port_mapping(&reachability.port_mapping)),
+        port_mapping: Some(port_mapping(&connectivity.port_mapping)),
         udp: reach(view.udp).into(),
         tcp: reach(view.tcp).into(),
         ipv6: Some(api::Ipv6 {
@@ -43,13 +43,13 @@ pub(super) fn netcheck(
         anchors: view
             .anchors
             .iter()
-            .map(|view| anchor(view, reachability))
+            .map(|view| anchor(view, connectivity))
             .collect(),
         is_anchor: view.is_anchor,
         lighthouses: view.lighthouses.iter().map(ToString::to_string).collect(),
-        nat64_prefix: reachability.nat64.map(|prefix| prefix.to_string()),
+        nat64_prefix: connectivity.nat64.map(|prefix| prefix.to_string()),
         lan: view.beacons.map(|beacons| api::Lan { beacons }),
-        dht: reachability.dht.map(|dht| api::Dht {
+        dht: connectivity.dht.map(|dht| api::Dht {
             enabled: dht.is_enabled,
             nodes: dht.nodes,
             bootstrapped: dht.is_bootstrapped,
@@ -67,7 +67,7 @@ pub(super) fn netcheck(
 }
 
 /// The problems, the most severe first.
-fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
+fn problems(view: &Netcheck, connectivity: &ConnectivityView) -> Vec<Problem> {
     let mut problems = vec![];
     if view.udp == node::Reach::Blocked {
         problems.push(Problem::UdpBlocked);
@@ -77,7 +77,7 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
 
     // A NAT that accepts packets from any source is no obstacle, however it maps ports.
     let profile = &view.profile;
-    let is_mapped = matches!(reachability.port_mapping, PortMappingView::Mapped { .. });
+    let is_mapped = matches!(connectivity.port_mapping, PortMappingView::Mapped { .. });
     let accepts_any_source =
         is_mapped || view.is_anchor || profile.filtering == Dependence::EndpointIndependent;
     let is_hard = matches!(
@@ -88,7 +88,7 @@ fn problems(view: &Netcheck, reachability: &Reachability) -> Vec<Problem> {
         problems.push(Problem::HardNat);
     }
 
-    if reachability.dht.is_some_and(|dht| dht.is_silent) {
+    if connectivity.dht.is_some_and(|dht| dht.is_silent) {
         problems.push(Problem::DhtSilent);
     }
     problems
@@ -107,7 +107,7 @@ fn own_nat(profile: &NatProfile, has_public_ipv4: bool) -> api::NatProfile {
 pub(super) fn why(
     view: &Why,
     roles: &[problem::RoleReason],
-    reachability: &Reachability,
+    connectivity: &ConnectivityView,
 ) -> api::WhyReply {
     api::WhyReply {
         node: view.name.to_string(),
@@ -117,7 +117,7 @@ pub(super) fn why(
             view.round_trip,
             view.loss_per_mille,
             view.mtu,
-            reachability,
+            connectivity,
         )),
         local_nat: Some(nat(&view.ours)),
         remote_nat: view.theirs.as_ref().map(nat),
@@ -175,14 +175,14 @@ fn attempt(view: &WhyAttempt) -> api::Attempt {
     }
 }
 
-fn anchor(view: &node::AnchorView, reachability: &Reachability) -> api::Anchor {
+fn anchor(view: &node::AnchorView, connectivity: &ConnectivityView) -> api::Anchor {
     let direct = node::PathView::Direct {
         remote: view.remote,
     };
     api::Anchor {
         name: view.name.to_string(),
         id: view.node.to_string(),
-        path: Some(path(&direct, view.round_trip, None, None, reachability)),
+        path: Some(path(&direct, view.round_trip, None, None, connectivity)),
     }
 }
 

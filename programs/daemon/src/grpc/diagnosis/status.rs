@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hopmesh::engine::Driver;
 use hopmesh::engine::ProxiedServiceView;
-use hopmesh::engine::{FirewallView, OutsideView, Reachability};
+use hopmesh::engine::{ConnectivityView, FirewallView, OutsideView};
 use node::{Diversion, PathView, PeerState, PeerView, Presence, Remote, ShapingState, ShapingView};
 use platform::clock;
 use semver::Version;
@@ -82,7 +82,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         listen: texts(&report.listen),
         uptime_s: daemon.telemetry.uptime(now).as_secs(),
         peers: peers
-            .map(|view| peer(view, &presence, &report.reachability))
+            .map(|view| peer(view, &presence, &report.connectivity))
             .collect(),
         omitted_members: u32::try_from(view.omitted_members).unwrap_or(u32::MAX),
         suspended_machines: texts(driver.users().suspended_machines()),
@@ -110,7 +110,7 @@ pub(crate) fn status(daemon: &Daemon, driver: &Driver, former_members: bool) -> 
         exit: exits.into_iter().find(|exit| exit.is_selected),
         allow_lan,
         is_exit,
-        nat64_prefix: report.reachability.nat64.map(|prefix| prefix.to_string()),
+        nat64_prefix: report.connectivity.nat64.map(|prefix| prefix.to_string()),
         is_root_key_only_here: view.is_root_key_only_here,
         is_revoked: view.is_revoked,
         outside: (!view.is_revoked).then(|| (&outside.access).into()),
@@ -234,7 +234,7 @@ pub(crate) fn roles(claims: &Claims) -> Vec<String> {
 fn peer(
     view: &PeerView,
     presence: &BTreeMap<Ipv6Addr, Presence>,
-    reachability: &Reachability,
+    connectivity: &ConnectivityView,
 ) -> api::Peer {
     let of_address = |address: &IpAddr| match address {
         // A machine with new keys has the address of its former self.
@@ -266,7 +266,7 @@ fn peer(
             view.round_trip,
             view.loss_per_mille,
             view.mtu,
-            reachability,
+            connectivity,
         )),
         rx_bytes: view.rx_bytes,
         tx_bytes: view.tx_bytes,
@@ -339,7 +339,7 @@ pub(super) fn path(
     round_trip: Option<Duration>,
     loss_per_mille: Option<u16>,
     mtu: Option<u16>,
-    reachability: &Reachability,
+    connectivity: &ConnectivityView,
 ) -> api::Path {
     let mut path = api::Path {
         kind: api::PathKind::None.into(),
@@ -369,7 +369,7 @@ pub(super) fn path(
             remote: Remote::Stream(number),
         } => {
             path.set_kind(api::PathKind::Stream);
-            path.remote = reachability.streams.get(number).map(ToString::to_string);
+            path.remote = connectivity.streams.get(number).map(ToString::to_string);
         }
         // The hops are unknown here. The Node reports them with `PathView::Via`.
         PathView::Direct {

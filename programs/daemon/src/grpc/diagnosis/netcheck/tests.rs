@@ -61,7 +61,7 @@ fn view() -> Netcheck {
 
 #[test]
 fn the_netcheck_reply_has_all_fields_of_the_view() {
-    let reachability = Reachability {
+    let connectivity = ConnectivityView {
         port_mapping: mapped(),
         nat64: None,
         dht: Some(DhtView {
@@ -77,7 +77,7 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
         access: problem::OutsideAccess::Dialled,
         can_meet: false,
     };
-    let reply = netcheck(&view(), &reachability, &[], &outside);
+    let reply = netcheck(&view(), &connectivity, &[], &outside);
     let nat = reply.nat.clone().unwrap();
     assert_eq!(
         (nat.ports(), nat.port_first, nat.port_last),
@@ -140,8 +140,9 @@ fn the_netcheck_reply_has_all_fields_of_the_view() {
 
 #[test]
 fn problems_are_reported_with_solutions() {
-    let said = |view: &Netcheck, reachability: &Reachability| texts(problems(view, reachability));
-    let none = Reachability::default();
+    let said =
+        |view: &Netcheck, connectivity: &ConnectivityView| texts(problems(view, connectivity));
+    let none = ConnectivityView::default();
     let hard = said(&view(), &none);
     assert!(hard.len() == 1 && hard[0].contains("open port"), "{hard:?}");
     for harmless in [
@@ -172,18 +173,18 @@ fn problems_are_reported_with_solutions() {
         unplugged.len() == 1 && unplugged[0].contains("no address"),
         "{unplugged:?}"
     );
-    let silent = Reachability {
+    let silent = ConnectivityView {
         dht: Some(DhtView {
             is_enabled: true,
             is_silent: true,
             ..DhtView::default()
         }),
-        ..Reachability::default()
+        ..ConnectivityView::default()
     };
     assert!(said(&view(), &silent)[1].contains("DHT does not answer"));
-    let off = Reachability {
+    let off = ConnectivityView {
         dht: Some(DhtView::default()),
-        ..Reachability::default()
+        ..ConnectivityView::default()
     };
     assert_eq!(
         said(&view(), &off),
@@ -241,7 +242,7 @@ fn the_why_reply_includes_the_attempts() {
         reason: PathReason::Direct,
         advice: vec![PathAdvice::EnableIpv6OnBoth],
     };
-    let reply = why(&view, &[], &Reachability::default());
+    let reply = why(&view, &[], &ConnectivityView::default());
     assert_eq!(
         (reply.node.as_str(), reply.id),
         ("b", NodeId([2; 32]).to_string())
@@ -286,9 +287,9 @@ fn the_why_reply_includes_the_attempts() {
 fn each_path_converts_to_its_kind() {
     use api::PathKind::{Direct, None as Nowhere, Stream, Via};
     let direct = |remote| PathView::Direct { remote };
-    let reachability = Reachability {
+    let connectivity = ConnectivityView {
         streams: [(7, address("203.0.113.5:443").into())].into(),
-        ..Reachability::default()
+        ..ConnectivityView::default()
     };
     for (view, kind, remote) in [
         (PathView::None, Nowhere, None),
@@ -301,7 +302,7 @@ fn each_path_converts_to_its_kind() {
         (direct(Remote::Stream(8)), Stream, None),
         (direct(Remote::Circuit(1)), Via, None),
     ] {
-        let path = path(&view, None, None, None, &reachability);
+        let path = path(&view, None, None, None, &connectivity);
         assert_eq!(
             (path.kind(), path.remote.as_deref(), path.pending),
             (kind, remote, false),

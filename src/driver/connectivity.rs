@@ -31,7 +31,7 @@ use crate::worker::Shared;
 
 /// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must
 /// carry out.
-pub(super) struct Reachability {
+pub(super) struct Connectivity {
     underlay: Arc<dyn Underlay>,
     /// Name of the mesh interface, whose addresses are no candidates.
     interface: String,
@@ -71,7 +71,7 @@ pub(super) struct Reachability {
 type Resolved = (String, Vec<SocketAddr>);
 
 /// An event of one of the mechanisms.
-pub(super) enum ReachabilityEvent {
+pub(super) enum ConnectivityEvent {
     /// An event of the port mapping.
     Mapping(Event),
     /// An event of a TCP stream.
@@ -82,7 +82,7 @@ pub(super) enum ReachabilityEvent {
     Metered,
 }
 
-impl Reachability {
+impl Connectivity {
     /// Starts the mechanisms that the configuration enables, for the node's UDP `port`.
     pub(super) fn start(
         settings: &config::Settings,
@@ -209,9 +209,9 @@ impl Reachability {
     }
 
     /// The state of all mechanisms, for reports.
-    pub(super) fn view(&self, dht: DhtView) -> report::Reachability {
+    pub(super) fn view(&self, dht: DhtView) -> report::ConnectivityView {
         let streams = self.stream_remotes.clone();
-        report::Reachability {
+        report::ConnectivityView {
             port_mapping: self.mapping_view.clone(),
             dht: Some(dht),
             streams,
@@ -299,40 +299,40 @@ impl Reachability {
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub(super) async fn next(&mut self) -> ReachabilityEvent {
+    pub(super) async fn next(&mut self) -> ConnectivityEvent {
         let mapping = or_pending(self.mapping.as_mut().map(PortMapping::next_event));
         let stream = or_pending(self.streams.as_mut().map(Streams::next_event));
         tokio::select! {
-            event = mapping => ReachabilityEvent::Mapping(event),
-            event = stream => ReachabilityEvent::Stream(event),
-            Some(Ok(resolved)) = self.resolving.join_next() => ReachabilityEvent::Resolved(resolved),
-            () = self.metered.changed() => ReachabilityEvent::Metered,
+            event = mapping => ConnectivityEvent::Mapping(event),
+            event = stream => ConnectivityEvent::Stream(event),
+            Some(Ok(resolved)) = self.resolving.join_next() => ConnectivityEvent::Resolved(resolved),
+            () = self.metered.changed() => ConnectivityEvent::Metered,
         }
     }
 
     /// Passes an event to the Node, or to the workers if it carries a packet.
     pub(super) fn handle_event(
         &mut self,
-        event: ReachabilityEvent,
+        event: ConnectivityEvent,
         workers: &Shared,
         node: &mut Node,
     ) {
         let now = clock::now();
         match event {
-            ReachabilityEvent::Mapping(Event::Mapped(mapping)) => {
+            ConnectivityEvent::Mapping(Event::Mapped(mapping)) => {
                 tracing::info!(external = %mapping.external, by = mapping.protocol.as_str(), "the router mapped a port");
                 node.peering_mut().handle_port_mapping(
                     Candidate::new(mapping.external).into_iter().collect(),
                     now,
                 );
             }
-            ReachabilityEvent::Mapping(Event::Lost) => {
+            ConnectivityEvent::Mapping(Event::Lost) => {
                 node.peering_mut().handle_port_mapping(vec![], now)
             }
-            ReachabilityEvent::Mapping(Event::State(report)) => {
+            ConnectivityEvent::Mapping(Event::State(report)) => {
                 self.mapping_view = view_of(&report)
             }
-            ReachabilityEvent::Stream(StreamEvent::Opened {
+            ConnectivityEvent::Stream(StreamEvent::Opened {
                 number,
                 remote,
                 dialled,
@@ -341,23 +341,23 @@ impl Reachability {
                     .handle_stream_opened(number, &remote, dialled, now);
                 self.stream_remotes.insert(number, remote);
             }
-            ReachabilityEvent::Stream(StreamEvent::Datagram { number, bytes }) => {
+            ConnectivityEvent::Stream(StreamEvent::Datagram { number, bytes }) => {
                 if let Some((input, remote)) =
                     workers.receive_streamed(Remote::Stream(number), bytes)
                 {
                     node.handle_slow(input, remote, now);
                 }
             }
-            ReachabilityEvent::Stream(StreamEvent::Closed { number, reason }) => {
+            ConnectivityEvent::Stream(StreamEvent::Closed { number, reason }) => {
                 tracing::debug!(number, %reason, "a stream has ended");
                 self.stream_remotes.remove(&number);
                 node.peering_mut().handle_stream_closed(number, now);
             }
-            ReachabilityEvent::Resolved((name, addresses)) => {
+            ConnectivityEvent::Resolved((name, addresses)) => {
                 self.stun.handle_resolved(&name, &addresses, now)
             }
             // The driver handles it as a change of the network.
-            ReachabilityEvent::Metered => {}
+            ConnectivityEvent::Metered => {}
         }
     }
 

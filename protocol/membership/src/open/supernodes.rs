@@ -1,22 +1,22 @@
 //! Chooses the listed members from which an unlisted one receives records.
 //!
 //! Each member ranks them by a hash with its own secret (rendezvous hashing). The load is then
-//! even, a new uplink takes over only its share, and an attacker cannot choose its victims.
+//! even, a new supernode takes over only its share, and an attacker cannot choose its victims.
 
-use crate::limits::UPLINKS_TARGET;
+use crate::limits::SUPERNODES_TARGET;
 use std::collections::BTreeMap;
 use wire::{NodeId, SplitMix64};
 
 /// One member's ranking.
 #[derive(Debug)]
-pub struct Uplinks {
+pub struct Supernodes {
     secret: u64,
     /// Members that did not answer, with the number of that failure. They are tried last, in turn.
     failed: BTreeMap<NodeId, u64>,
     failures: u64,
 }
 
-impl Uplinks {
+impl Supernodes {
     /// Creates a ranking from a random number.
     #[must_use]
     pub fn new(secret: u64) -> Self {
@@ -30,13 +30,16 @@ impl Uplinks {
     /// The best of these listed members, each given with whether it can be dialled.
     #[must_use]
     pub fn choose(&self, listed: impl Iterator<Item = (NodeId, bool)>) -> Vec<NodeId> {
-        let mut best = Vec::with_capacity(UPLINKS_TARGET + 1);
+        let mut best = Vec::with_capacity(SUPERNODES_TARGET + 1);
         for (node, can_be_dialled) in listed {
             let hash = SplitMix64::new(self.secret ^ nat::prefix_of(&node)).draw();
             let rank = (self.failed.get(&node).copied(), !can_be_dialled, hash, node);
-            if best.get(UPLINKS_TARGET - 1).is_none_or(|last| rank < *last) {
+            if best
+                .get(SUPERNODES_TARGET - 1)
+                .is_none_or(|last| rank < *last)
+            {
                 best.insert(best.partition_point(|other| *other < rank), rank);
-                best.truncate(UPLINKS_TARGET);
+                best.truncate(SUPERNODES_TARGET);
             }
         }
         best.into_iter().map(|(.., node)| node).collect()

@@ -9,10 +9,10 @@ use platform::udp::Udp;
 use problem::Problem;
 use wire::Candidate;
 
-use super::Reachability;
+use super::Connectivity;
 use crate::reach::uplinks::{Uplinks, Use};
 
-impl Reachability {
+impl Connectivity {
     /// Asks the system now and then which interfaces are metered, unless the owner has listed them.
     pub(in crate::driver) fn poll_metered(&mut self) {
         if self.uplink_settings.metered.is_none() {
