@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use wire::HostPort;
 
 use super::CloseReason;
+use super::limits::HEADERS_MAX;
 use super::upgrade::read_head;
 
 /// An HTTP proxy, and the servers that bypass it.
@@ -55,12 +56,13 @@ impl Proxy {
         loop {
             let mut stream = connect().await.ok_or(CloseReason::NoProxy)?;
             let head = exchange(&mut stream, &request(server, credentials)).await;
-            let head = head.ok_or(CloseReason::NoProxy)?;
+            let response = head.as_deref().and_then(Response::parse);
+            let response = response.ok_or(CloseReason::NoProxy)?;
 
             let is_withheld = credentials.is_none() && self.url.credentials.is_some();
-            match status(&head).ok_or(CloseReason::NoProxy)? {
+            match response.status {
                 200..300 => return Ok(stream),
-                407 if is_withheld && offers_basic(&head) => {
+                407 if is_withheld && response.offers_basic => {
                     credentials = self.url.credentials.as_deref();
                 }
                 // tinyproxy answers a wrong password with 401.
@@ -73,13 +75,13 @@ impl Proxy {
 }
 
 /// Sends a request, and returns the head of the response.
-async fn exchange<S>(stream: &mut S, request: &str) -> Option<String>
+async fn exchange<S>(stream: &mut S, request: &str) -> Option<Vec<u8>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     stream.write_all(request.as_bytes()).await.ok()?;
     let (head, _) = read_head(stream, b"HTTP/1.").await.ok()??;
-    Some(String::from_utf8_lossy(&head).into_owned())
+    Some(head)
 }
 
 fn request(server: &HostPort, credentials: Option<&str>) -> String {
@@ -95,18 +97,33 @@ fn request(server: &HostPort, credentials: Option<&str>) -> String {
     request + "\r\n"
 }
 
-fn status(head: &str) -> Option<u16> {
-    head.split_ascii_whitespace().nth(1)?.parse().ok()
+/// A proxy's response to CONNECT.
+struct Response {
+    status: u16,
+    /// Whether it has a challenge for the scheme Basic (RFC 9110 section 11.7.1).
+    offers_basic: bool,
 }
 
-/// Whether a response has a challenge for the scheme Basic (RFC 9110 section 11.7.1).
-fn offers_basic(head: &str) -> bool {
-    let head = head.to_ascii_lowercase();
-    let values = head
-        .lines()
-        .filter_map(|line| line.strip_prefix("proxy-authenticate:"));
-    let mut challenges = values.flat_map(|value| value.split(','));
-    challenges.any(|it| it.split_ascii_whitespace().next() == Some("basic"))
+impl Response {
+    fn parse(head: &[u8]) -> Option<Self> {
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut response = httparse::Response::new(&mut headers);
+        httparse::ParserConfig::default()
+            .allow_multiple_spaces_in_response_status_delimiters(true)
+            .ignore_invalid_headers_in_responses(true)
+            .parse_response(&mut response, head)
+            .ok()?;
+
+        let offers_basic = (response.headers.iter())
+            .filter(|header| header.name.eq_ignore_ascii_case("proxy-authenticate"))
+            .flat_map(|header| header.value.split(|byte| *byte == b','))
+            .filter_map(|challenge| challenge.trim_ascii().split(u8::is_ascii_whitespace).next())
+            .any(|scheme| scheme.eq_ignore_ascii_case(b"basic"));
+        Some(Self {
+            status: response.code?,
+            offers_basic,
+        })
+    }
 }
 
 /// Whether an entry of `NO_PROXY` covers a server. A domain also covers the names below it.
@@ -218,6 +235,7 @@ mod tests {
                 "HTTP/1.1 407 Who?\r\nA: b\r\n\r\n<html>",
                 Err(CloseReason::ProxyPassword(407)),
             ),
+            ("HTTP/1.0  200  OK\r\nno header\r\n\r\n", Ok(())),
             ("HTTP/1.1 403\r\n\r\n", Err(CloseReason::ProxyForbids(403))),
             (
                 "HTTP/1.1 503 Unavailable\r\n\r\n",
