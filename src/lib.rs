@@ -34,6 +34,8 @@
 //! nothing; it logs with `tracing`. `examples/` has a web server, an HTTP client and a chat. For a
 //! TUN device and every command of the node, see [`engine`].
 
+#![warn(missing_docs)]
+
 mod dial;
 mod discovery;
 mod dns;

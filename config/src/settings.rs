@@ -17,64 +17,39 @@ use crate::value;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// `[node]`
     pub node: Node,
-    /// `[listen]`
     pub listen: Listen,
-    /// `[stream]`
     pub stream: Stream,
-    /// `[hop]`
     pub hop: Hop,
-    /// `[exit]`
     pub exit: Exit,
-    /// `[shaping]`
     pub shaping: Shaping,
-    /// `[uplinks]`
     pub uplinks: Uplinks,
     /// `[speedtest]`: whether other members may measure the link to this machine
     pub speedtest: Switch,
-    /// `[interface]`
     pub interface: Interface,
-    /// `[network]`
     pub network: NetworkSettings,
-    /// `[addresses]`
     pub addresses: Addresses,
-    /// `[session]`
     pub session: Session,
-    /// `[log]`
     pub log: Log,
     /// `[lan]`: discovery of members on the machine's local networks
     pub lan: Switch,
-    /// `[dht]`
     pub dht: Dht,
     /// `[port_mapping]` on the router. Safe by default: it opens only our own port, on which all
     /// traffic is authenticated.
     pub port_mapping: Switch,
-    /// `[stun]`
     pub stun: Stun,
-    /// `[registry]`
     pub registry: Registry,
-    /// `[routes]`
     pub routes: Routes,
-    /// `[inbound]`
     pub inbound: Inbound,
-    /// `[broadcast]`
     pub broadcast: Broadcast,
-    /// `[dns]`
     pub dns: Dns,
-    /// `[https]`
     pub https: Https,
-    /// `[metrics]`
     pub metrics: Metrics,
-    /// `[proxy]`
     pub proxy: Proxy,
     /// `[viewers]`: local users without root, who may look at the node
     pub viewers: Switch,
-    /// `[desktop]`
     pub desktop: Desktop,
-    /// `[guests]`
     pub guests: Guests,
-    /// `[ssh]`
     pub ssh: Ssh,
     /// `[[service]]`, one element per table
     pub service: Vec<Service>,

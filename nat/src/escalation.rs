@@ -27,9 +27,7 @@ pub struct Step {
 /// A completed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Attempt {
-    /// Its level.
     pub level: EscalationLevel,
-    /// Its strategy.
     pub strategy: Strategy,
     /// When it began.
     pub begun: Instant,
@@ -37,7 +35,6 @@ pub struct Attempt {
     pub lasted: Duration,
     /// Number of probes sent.
     pub probes: u32,
-    /// Its result.
     pub result: PunchResult,
 }
 

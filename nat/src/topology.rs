@@ -105,7 +105,6 @@ impl Topology {
         self.dialable_hops_version
     }
 
-    /// The link state of a node.
     #[must_use]
     pub fn state(&self, node: &NodeId) -> Option<&LinkState> {
         self.states.get(node)

@@ -16,7 +16,6 @@ pub struct Bottleneck {
     pub kind: BottleneckKind,
 }
 
-/// The kind of a [`Bottleneck`].
 #[derive(Debug, Clone, Copy)]
 pub enum BottleneckKind {
     /// A line with a constant rate.

@@ -23,7 +23,6 @@ pub(crate) fn udp(frame: &[u8]) -> Option<(usize, Range<usize>)> {
     (length >= 8 && frame.len() >= start + length).then_some((start, start + 8..start + length))
 }
 
-/// The UDP payload of a frame.
 pub(crate) fn udp_payload(frame: &[u8]) -> Option<&[u8]> {
     Some(&frame[udp(frame)?.1])
 }

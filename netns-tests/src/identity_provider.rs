@@ -74,7 +74,6 @@ impl IdentityProvider {
         self.serve(machine);
     }
 
-    /// Stops it.
     pub fn stop(&mut self) {
         self.process = None;
     }

@@ -97,7 +97,6 @@ impl Fault {
     }
 }
 
-/// Counters of a wire.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WireCounters {
     /// Number of frames that arrived, including duplicates.

@@ -43,7 +43,6 @@ pub struct PeeringCommands<'a> {
     random: &'a mut Random,
 }
 
-/// The queries of peering.
 #[derive(Clone, Copy)]
 pub struct PeeringQueries<'a> {
     pub(crate) parts: &'a Parts,
@@ -66,7 +65,6 @@ impl Peering {
         }
     }
 
-    /// The queries.
     #[must_use]
     pub fn queries<'a>(&'a self, view: View<'a>) -> PeeringQueries<'a> {
         PeeringQueries {

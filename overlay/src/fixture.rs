@@ -22,7 +22,6 @@ pub fn peer<'a>(peering: &'a mut Peering, node: &NodeId) -> Tampered<'a> {
 }
 
 impl<'a> Tampered<'a> {
-    /// Its paths.
     pub fn paths(self) -> &'a mut Paths {
         &mut self.0.paths
     }

@@ -317,7 +317,6 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Handles a node's link state.
     pub fn handle_link_state(&mut self, node: NodeId, state: LinkState, now: Instant) {
         self.with(
             |parts, context| parts.link_states.handle_state(node, state, context, now),

@@ -59,9 +59,7 @@ pub enum Io {
     Release(Vec<Vec<u8>>),
     /// Tell the local sender that this packet cannot be delivered.
     Unreachable {
-        /// The packet.
         packet: Vec<u8>,
-        /// The reason.
         reason: Unreachable,
     },
     /// An overlay ping has finished.

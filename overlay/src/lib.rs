@@ -261,7 +261,6 @@ impl<'a> Context<'a> {
 }
 
 /// One action. Actions must be carried out in order, before the next input.
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum PeeringOutput {
     /// Pass this action to the environment of the Node.
     External(Io),

@@ -82,7 +82,6 @@ pub(crate) struct Staged {
     pub(crate) until: Instant,
 }
 
-/// A peer.
 pub struct Peer {
     pub(crate) node: NodeId,
     pub(crate) position: usize,
@@ -135,7 +134,6 @@ pub struct Peer {
 
 /// The facts that other components read.
 impl Peer {
-    /// Its id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node

@@ -232,7 +232,6 @@ impl Parts {
         self.route_changes(context, now);
     }
 
-    /// Handles the answer to a knock.
     pub(crate) fn handle_knock_answer(
         &mut self,
         bytes: &[u8],

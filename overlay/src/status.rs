@@ -19,9 +19,7 @@ use wire::{Name, NodeId, Revision, Revisions};
 /// The status of one peer.
 #[derive(Debug, Clone)]
 pub struct PeerView {
-    /// Its id.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// Its mesh addresses.
     pub addresses: Vec<IpAddr>,

@@ -20,7 +20,6 @@ impl PeeringCommands<'_> {
         self.parts.vwires.open(end, port)
     }
 
-    /// Closes an end.
     pub fn close_vwire(&mut self, end: &VwireEnd) {
         self.transport.push(PeeringOutput::TablesChanged);
         self.parts.vwires.close(end);

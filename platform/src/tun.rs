@@ -10,7 +10,6 @@ pub const NAME_LENGTH_MAX: usize = 15;
 /// The number of threads that read and write a TUN interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Queues {
-    /// One.
     One,
     /// Several, each with its own queue ([`crate::device::Device::another_queue`]). Only Linux has
     /// them. It sends a flow's packets to the queue that last received the flow's other direction.

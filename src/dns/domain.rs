@@ -28,7 +28,6 @@ pub(crate) enum DomainError {
          as `internal`"
     )]
     Label {
-        /// The suffix.
         suffix: String,
         /// The problem with the label.
         reason: wire::NameError,

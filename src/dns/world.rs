@@ -15,7 +15,6 @@ pub(crate) const RANGES: (&str, &str) = ("10.77.0.0/16", "fd77::/48");
 /// Names and numbers of the nodes; our own is the first.
 const NODES: [(&str, u8); 4] = [("laptop", 1), ("server", 2), ("nas", 3), ("printer", 4)];
 
-/// The zone `home`.
 pub(crate) fn home() -> Zone {
     let mut zone = Zone::empty(name("home"), NodeId([1; 32]));
     zone.serial = 7;

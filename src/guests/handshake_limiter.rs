@@ -31,7 +31,6 @@ pub(super) struct HandshakeLimiter {
     /// The tunnels share it.
     pub(super) limiter: Arc<RateLimiter>,
     budgets: PrefixLimiter,
-    /// The queue of the [`super::GuestThread`].
     pub(super) queue: SyncSender<GuestThreadMessage>,
 }
 

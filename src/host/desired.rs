@@ -27,7 +27,6 @@ pub(super) enum Stage {
     Running,
 }
 
-/// The mesh interface.
 pub(super) struct MeshInterface {
     pub(super) name: String,
     pub(super) index: u32,

@@ -59,9 +59,6 @@ impl StateDirectory {
     }
 
     /// Writes content that the disk has rejected to the reserve. It must not contain secrets.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn write_reserve(&self, file: StateFile, content: &[u8]) -> io::Result<()> {
         if self.read_reserve(file).is_some_and(|kept| *kept == content) {
             return Ok(());

@@ -13,7 +13,6 @@ const SYSTEMS: [&str; 3] = [
     "aarch64-apple-darwin",
 ];
 
-/// A package.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Package {
     pub(crate) name: String,

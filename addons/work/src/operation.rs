@@ -27,7 +27,10 @@ pub(crate) enum Operation {
     /// Sends the archive of a volume.
     Pack(String),
     /// Moves volumes to another machine.
-    Send { labels: Vec<String>, to: NodeId },
+    Send {
+        labels: Vec<String>,
+        to: NodeId,
+    },
     /// Takes over volumes with the content of an archive. The caller waits until it is ready.
     Receive {
         delivery: Delivery,
@@ -45,10 +48,12 @@ pub(crate) enum Operation {
     },
     /// Reserves a repository for the caller until it leaves. The caller waits until it is ready.
     OpenRepository(String),
-    /// Deletes a repository.
     DeleteRepository(String),
     /// Fetches the current image of a tag, and returns its digest.
-    Pull { workload: String, image: String },
+    Pull {
+        workload: String,
+        image: String,
+    },
 }
 
 impl Agent {

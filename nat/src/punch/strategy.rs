@@ -152,7 +152,6 @@ impl EscalationLevel {
     }
 }
 
-/// The strategy on a level.
 #[must_use]
 pub fn strategy_on(level: EscalationLevel, ours: &Side, theirs: &Side) -> Strategy {
     let likely = strategy(&ours.profile, &theirs.profile);

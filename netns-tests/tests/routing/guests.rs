@@ -56,7 +56,6 @@ fn home(internet: &Internet, kind: NatKind) -> Router {
     internet.home(Plan::new(kind))
 }
 
-/// The guest `name` in a list.
 fn guest<'a>(list: &'a Value, name: &str) -> Option<&'a Value> {
     list["guests"]
         .as_array()?

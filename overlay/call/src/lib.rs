@@ -33,7 +33,6 @@ pub const PUNCH_FIRST: u16 = 64;
 pub type Slot = [u8; 32];
 
 /// An action for a call or a meeting.
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum CallOutput {
     /// Send a request to the DHT.
     Dht(DhtRequest),

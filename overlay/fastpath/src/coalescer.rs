@@ -76,9 +76,7 @@ pub struct Coalescer {
 pub enum Joins {
     /// None.
     Nothing,
-    /// TCP.
     Tcp,
-    /// TCP and UDP.
     TcpAndUdp,
 }
 

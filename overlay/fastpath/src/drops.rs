@@ -116,7 +116,6 @@ impl Default for Drops {
 }
 
 impl Drops {
-    /// Counts one drop.
     pub fn count(&self, reason: DropReason) {
         self.0[reason as usize].fetch_add(1, Relaxed);
     }

@@ -49,7 +49,6 @@ pub(crate) enum Verdict {
     Admit,
     /// Send this cookie reply, so that the sender proves that it receives at its address.
     Reply(Vec<u8>),
-    /// Drop it.
     Refuse(DropReason),
 }
 

@@ -206,7 +206,6 @@ pub enum SlowInput {
     Rejected {
         /// Index of its session.
         session: u32,
-        /// The packet.
         packet: Vec<u8>,
         /// The filter that has rejected it.
         reason: DropReason,

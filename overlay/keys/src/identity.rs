@@ -63,7 +63,6 @@ impl Identity {
             .map_or_else(own, StaticSecret::to_bytes)
     }
 
-    /// The node's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         NodeId(self.signing.verifying_key().to_bytes())

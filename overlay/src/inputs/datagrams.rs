@@ -12,7 +12,6 @@ use wire::{Candidate, NodeId};
 
 /// Datagrams outside sessions, which a worker has admitted.
 impl PeeringCommands<'_> {
-    /// Handles an initiation.
     pub fn handle_initiation(&mut self, initiation: &Initiation<'_>, remote: Remote, now: Instant) {
         self.with(
             |parts, context| {
@@ -51,7 +50,6 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Handles a cookie reply.
     pub fn handle_cookie_reply(&mut self, reply: &CookieReply, remote: Remote, now: Instant) {
         handle_cookie_reply(reply, remote, &self.parts.sessions, self.transport, now);
     }
@@ -95,7 +93,6 @@ impl PeeringCommands<'_> {
         );
     }
 
-    /// Handles the answer to a knock.
     pub fn handle_knock_answer(&mut self, bytes: &[u8], remote: Remote, now: Instant) {
         self.with(
             |parts, context| parts.handle_knock_answer(bytes, remote, context, now),

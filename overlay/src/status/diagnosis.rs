@@ -128,9 +128,7 @@ pub struct Ipv6View {
 /// An anchor that we are connected to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnchorView {
-    /// Its id.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// The address at which we reach it.
     pub remote: Remote,
@@ -182,9 +180,7 @@ pub struct DhtView {
 /// Explains how a peer is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Why {
-    /// Its id.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// The NAT or firewall in front of us.
     pub ours: NatProfile,

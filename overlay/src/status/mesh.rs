@@ -21,9 +21,7 @@ pub struct MeshView {
 /// One node in the view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshNode {
-    /// Its id.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// Whether it relays packets for others.
     pub is_hop: bool,

@@ -33,7 +33,6 @@ pub struct Fence {
 /// it, and no local user but `users`.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ClosedPort {
-    /// The port.
     #[n(0)]
     pub port: u16,
     /// User IDs; never empty.

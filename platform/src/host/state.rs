@@ -96,7 +96,6 @@ impl ExitScope {
 /// The mesh interface, which exists already.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// Its name.
     pub name: String,
     /// Whether the node is a public member, whose addresses yield to those of other nodes on the
     /// machine.
@@ -170,7 +169,6 @@ pub struct ServiceRedirect {
 pub struct ServerPort {
     /// TCP or UDP.
     pub protocol: Protocol,
-    /// The port.
     pub port: u16,
     /// User IDs; never empty.
     pub users: Vec<u32>,

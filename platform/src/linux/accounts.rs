@@ -27,7 +27,6 @@ impl Accounts {
         }
     }
 
-    /// The ID of the group `name`.
     pub fn group_id(&self, name: &str) -> Option<u32> {
         entries(&self.group)
             .find(|group| group.name == name)

@@ -19,7 +19,6 @@ impl Accounts {
         Self(())
     }
 
-    /// The ID of the group `name`.
     pub fn group_id(&self, name: &str) -> Option<u32> {
         Some(Group::from_name(name).ok()??.gid.as_raw())
     }

@@ -37,9 +37,6 @@ pub fn protect_memory() -> io::Result<()> {
 
 /// Ends this process without a core file when it uses more than `bytes`. macOS does not enforce
 /// `RLIMIT_DATA`, so a thread watches.
-///
-/// # Errors
-/// The system's.
 pub fn limit_memory(bytes: u64) -> io::Result<()> {
     limit(Resource::Core, 0)?;
     let watch = move || {

@@ -22,10 +22,6 @@ fn refusal() -> io::Error {
 #[derive(Debug)]
 pub struct VwireDevice(Infallible);
 
-#[expect(
-    missing_docs,
-    reason = "these cannot be called; `linux/vwire.rs` describes them"
-)]
 impl VwireDevice {
     /// Always fails with `Unsupported`.
     pub fn adopt<D>(_descriptor: D) -> io::Result<Self> {
@@ -64,10 +60,6 @@ impl std::os::fd::AsFd for VwireDevice {
 #[derive(Debug)]
 pub struct Surroundings(Infallible);
 
-#[expect(
-    missing_docs,
-    reason = "these cannot be called; `linux/netlink/surroundings.rs` describes them"
-)]
 impl Surroundings {
     /// Always fails with `Unsupported`.
     pub fn open(_mesh_index: u32) -> io::Result<Self> {
@@ -91,7 +83,6 @@ impl Surroundings {
 #[derive(Debug)]
 pub struct DeviceSet(());
 
-#[expect(missing_docs, reason = "`linux/vwire.rs` describes them")]
 impl DeviceSet {
     pub fn new() -> io::Result<Self> {
         Ok(Self(()))

@@ -86,9 +86,6 @@ pub struct Replacement {
 
 impl Replacement {
     /// Creates an empty temporary file beside `path`, with the permission bits `mode`.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn begin(path: &Path, mode: u32) -> io::Result<Self> {
         remove_leftovers(path);
         for _ in 0..ATTEMPTS_MAX {
@@ -173,9 +170,6 @@ pub fn remove_leftovers(path: &Path) {
 }
 
 /// Gives a file another name in the same directory.
-///
-/// # Errors
-/// The system's.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_directory(directory_of(to))
@@ -231,9 +225,6 @@ fn missing_directories(path: &Path) -> Vec<&Path> {
 }
 
 /// Makes the creation or removal of files in `directory` survive a power failure.
-///
-/// # Errors
-/// The system's.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     match File::open(directory).and_then(|directory| directory.sync_all()) {
         // Some network file systems cannot sync a directory, and neither can a user who may write

@@ -63,9 +63,6 @@ pub fn is_on_read_only_disk(path: &Path) -> bool {
 
 /// Begins to replace a file with a secret. A new file is private. An existing one keeps its owner,
 /// its group and the group's right to read, unless any user could have created it.
-///
-/// # Errors
-/// The system's.
 pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     let folder = std::path::absolute(path)?.with_file_name(".");
     let is_shared = is_writable_by_all(&folder, &folder.metadata()?);
@@ -86,9 +83,6 @@ pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
 
 /// Replaces a configuration, also through a link. The file keeps its owner, mode and ACL. All users
 /// may read a new one, because the service has its own user.
-///
-/// # Errors
-/// The system's.
 pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
     let path = match path.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -110,9 +104,6 @@ pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
 
 /// Prepares a configuration for a password. If all users may read it, only its owner and the
 /// service still may.
-///
-/// # Errors
-/// The system's.
 pub fn hide_configuration(path: &Path) -> io::Result<()> {
     if !path.exists() {
         super::durable::install(path, "")?;
@@ -133,9 +124,6 @@ pub fn hide_configuration(path: &Path) -> io::Result<()> {
 }
 
 /// Undoes [`hide_configuration`]: gives the file its `earlier` group and mode.
-///
-/// # Errors
-/// The system's.
 pub fn unhide_configuration(path: &Path, earlier: &Metadata) -> io::Result<()> {
     std::os::unix::fs::chown(path, None, Some(earlier.gid()))?;
     fs::set_permissions(path, earlier.permissions())
@@ -154,9 +142,6 @@ pub fn give_to_sudo_user(file: &File, path: &Path) {
 }
 
 /// Lets only its owner access a directory.
-///
-/// # Errors
-/// The system's.
 pub fn make_directory_private(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o700))
 }
@@ -182,17 +167,11 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Makes root the owner of a file. Does not follow a link.
-///
-/// # Errors
-/// The system's.
 pub fn give_to_root(path: &Path) -> io::Result<()> {
     lchown(path, Some(0), Some(0))
 }
 
 /// Opens a file for overwriting in place, or creates it for its owner only. Does not follow a link.
-///
-/// # Errors
-/// The system's.
 pub fn open_in_place(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options
@@ -206,9 +185,6 @@ pub fn open_in_place(path: &Path) -> io::Result<File> {
 }
 
 /// Allocates disk space for the first `length` bytes of a file, which must be shorter.
-///
-/// # Errors
-/// The system's.
 pub fn allocate(file: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), 0, length)?)
 }

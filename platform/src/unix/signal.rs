@@ -17,9 +17,6 @@ pub struct Signals {
 
 impl Signals {
     /// Installs the handlers. Must be called in a tokio runtime.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn listen() -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

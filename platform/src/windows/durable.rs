@@ -65,9 +65,6 @@ pub struct Replacement {
 impl Replacement {
     /// Creates an empty temporary file beside `path`, and removes those of writers that were
     /// killed.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn begin(path: &Path, mode: u32) -> io::Result<Self> {
         let prefix = format!(
             ".{}{TEMPORARY}",
@@ -133,9 +130,6 @@ impl Drop for Temporary {
 }
 
 /// Gives a file another name in the same directory.
-///
-/// # Errors
-/// The system's.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     let deadline = clock::now() + RENAME_WAIT;
     while let Err(error) = fs::rename(from, to) {

@@ -77,17 +77,11 @@ pub fn is_on_read_only_disk(_path: &Path) -> bool {
 }
 
 /// Begins to replace a file with a secret. The new file is private.
-///
-/// # Errors
-/// The system's.
 pub fn replace_secret(path: &Path) -> io::Result<Replacement> {
     Replacement::begin(path, PRIVATE)
 }
 
 /// Replaces a configuration. It stays private, like all files of the service.
-///
-/// # Errors
-/// The system's.
 pub fn replace_configuration(path: &Path, text: &str) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         super::durable::create_public_directory(folder)?;
@@ -115,9 +109,6 @@ pub fn unhide_configuration(_path: &Path, _earlier: &Metadata) -> io::Result<()>
 pub fn give_to_sudo_user(_file: &File, _path: &Path) {}
 
 /// Lets only this user and administrators access a directory.
-///
-/// # Errors
-/// The system's.
 pub fn make_directory_private(path: &Path) -> io::Result<()> {
     Descriptor::private()?.apply(path)
 }
@@ -171,9 +162,6 @@ pub fn give_to_root(_path: &Path) -> io::Result<()> {
 
 /// Opens a file for overwriting in place, or creates it with the access list of its directory. Does
 /// not follow a link.
-///
-/// # Errors
-/// The system's.
 pub fn open_in_place(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options
@@ -185,9 +173,6 @@ pub fn open_in_place(path: &Path) -> io::Result<File> {
 }
 
 /// Allocates disk space for the first `length` bytes of a file, and extends it if it is shorter.
-///
-/// # Errors
-/// The system's.
 pub fn allocate(file: &File, length: u64) -> io::Result<()> {
     file.set_len(length.max(file.metadata()?.len()))
 }

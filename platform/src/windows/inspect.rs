@@ -28,9 +28,6 @@ pub fn listener(socket: &Path) -> Option<(u32, u32)> {
 }
 
 /// The space that this user may still use on the disk of a directory, in bytes.
-///
-/// # Errors
-/// The system's.
 pub fn free_space(path: &Path) -> io::Result<u64> {
     let mut free = 0;
     // SAFETY: the path has a final zero, and the call only writes `free`.

@@ -26,9 +26,6 @@ struct Row {
 }
 
 /// The sockets that wait for clients.
-///
-/// # Errors
-/// The system's.
 pub fn list(protocol: Protocol) -> io::Result<Vec<ServerSocket>> {
     let servers = both_tables(protocol)?
         .filter(|row| row.remote.is_none_or(|remote| remote.ip().is_unspecified()));

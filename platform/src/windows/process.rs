@@ -72,9 +72,6 @@ pub fn effective_uid() -> u32 {
 /// Removes `variable` from the environment, which children would inherit, and puts the secret on
 /// standard input. It may stay in the arguments, which other users cannot see. It must be shorter
 /// than 4096 bytes, to fit into a pipe.
-///
-/// # Errors
-/// The system's.
 pub fn hide_secret(secret: Option<&str>, variable: &str) -> io::Result<()> {
     if env::var_os(variable).is_none() {
         return Ok(());
@@ -103,18 +100,12 @@ pub fn protect_memory() -> io::Result<()> {
 pub fn raise_descriptor_limit() {}
 
 /// Lets this process allocate at most `bytes`, and end without a crash report if it needs more.
-///
-/// # Errors
-/// The system's.
 pub fn limit_memory(bytes: u64) -> io::Result<()> {
     protect_memory()?;
     job::limit_memory(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Ends this process after it has used `seconds` of further CPU time.
-///
-/// # Errors
-/// The system's.
 pub fn limit_further_cpu(seconds: u64) -> io::Result<()> {
     let [mut created, mut exited, mut kernel, mut user] = [FILETIME::default(); 4];
     // SAFETY: the call only writes the four times.

@@ -20,9 +20,6 @@ pub struct Signals {
 
 impl Signals {
     /// Installs the handlers. Must be called in a tokio runtime.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn listen() -> io::Result<Self> {
         Ok(Self {
             console: Interruption::listen()?,

@@ -77,9 +77,6 @@ impl Socket {
     }
 
     /// Waits for the next connection of an administrator or of this user. Cancel-safe.
-    ///
-    /// # Errors
-    /// The system's.
     pub async fn accept(&self) -> io::Result<Connection> {
         let mut waiting = self.waiting.lock().await;
         loop {

@@ -15,7 +15,6 @@ use std::time::Instant;
 use wire::user::Owner;
 use wire::{Name, NodeId};
 
-/// The queries of access.
 #[derive(Clone, Copy)]
 pub struct AccessQueries<'a> {
     pub(crate) access: &'a Access,
@@ -25,7 +24,6 @@ pub struct AccessQueries<'a> {
 }
 
 impl Access {
-    /// The queries.
     #[must_use]
     pub fn queries<'a>(
         &'a self,

@@ -12,7 +12,6 @@ use wire::policy::PolicyFiles;
 /// Questions to the Rego documents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegoRequest {
-    /// The documents.
     pub documents: Arc<PolicyFiles>,
     /// Sources and destinations. A machine that is paired with itself asks for its grants.
     pub pairs: Vec<(Machine, Machine)>,

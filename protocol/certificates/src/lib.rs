@@ -49,7 +49,6 @@ pub struct View<'a> {
     pub naming: &'a Naming,
     /// The names that have been looked up.
     pub directory: &'a Directory,
-    /// The peers.
     pub peers: &'a Peers,
 }
 

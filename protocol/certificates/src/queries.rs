@@ -7,7 +7,6 @@ use problem::{CertificateError, Problem};
 use std::time::Instant;
 use wire::Name;
 
-/// The queries of certificates.
 #[derive(Clone, Copy)]
 pub struct CertificatesQueries<'a> {
     certificates: Option<&'a Certificates>,

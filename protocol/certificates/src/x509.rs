@@ -76,7 +76,6 @@ impl Key {
         )
     }
 
-    /// Its public key.
     pub fn public(&self) -> PublicKey {
         let point = self.0.verifying_key().to_sec1_point(false);
         <[u8; 65]>::try_from(point.as_bytes())

@@ -351,9 +351,7 @@ fn no_such_guest(name: &Name, host: Option<&Name>) -> String {
 /// The node that a selector refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selected {
-    /// Its id.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
 }
 

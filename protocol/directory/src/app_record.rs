@@ -11,10 +11,8 @@ use wire::{Name, NodeId, Record, Shard, ShardKey};
 /// A permanent record of this node, as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct OwnAppRecord {
-    /// Its name.
     #[n(0)]
     pub name: AppRecordName,
-    /// Its value.
     #[n(1)]
     pub value: ByteVec,
 }
@@ -42,7 +40,6 @@ impl AppRecord {
         &self.record.body().name
     }
 
-    /// The value.
     #[must_use]
     pub fn value(&self) -> &[u8] {
         self.record.app_value()

@@ -20,7 +20,6 @@ pub struct DirectoryCommands<'a> {
     clock: Clock,
 }
 
-/// The queries of the directory.
 #[derive(Clone, Copy)]
 pub struct DirectoryQueries<'a> {
     directory: &'a Directory,
@@ -60,7 +59,6 @@ impl Directory {
         }
     }
 
-    /// The queries.
     #[must_use]
     pub fn queries(&self) -> DirectoryQueries<'_> {
         DirectoryQueries { directory: self }

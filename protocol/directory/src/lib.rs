@@ -110,7 +110,6 @@ impl<'a> Context<'a> {
 
 /// One action. Actions must be carried out in order, before the next input.
 #[derive(Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DirectoryOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },

@@ -24,7 +24,6 @@ const ANSWER_RATE: Rate = Rate::per_second(
     REPLY_BYTES_PER_SECOND * REPLY_BURST.as_secs(),
 );
 
-/// One peer.
 pub(super) struct DirectoryPeer {
     pub(super) node: NodeId,
     pub(super) connection: Connection,

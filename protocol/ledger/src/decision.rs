@@ -24,7 +24,6 @@ use crate::Setback;
 /// it: a later version may have written it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Statement {
-    /// The decision.
     #[n(0)]
     pub decision: Decision,
     /// Its cause, according to the signer.
@@ -64,7 +63,6 @@ pub enum Cause {
     /// A user, about one of the user's own devices.
     #[n(4)]
     User {
-        /// The user.
         #[n(0)]
         user: Name,
         /// The node from which the user has asked.
@@ -79,10 +77,8 @@ pub enum Decision {
     /// Makes a node an admin.
     #[n(0)]
     Grant {
-        /// Its machine.
         #[n(0)]
         machine: NodeId,
-        /// The node.
         #[n(1)]
         node: NodeId,
         /// Its [`Chain`] as an admin, with which it signs the credentials of others.
@@ -92,7 +88,6 @@ pub enum Decision {
     /// Ends a node's time as an admin.
     #[n(1)]
     End {
-        /// The node.
         #[n(0)]
         node: NodeId,
         /// The grants that it ends. It also ends those that are concurrent with it.
@@ -105,7 +100,6 @@ pub enum Decision {
     /// The signer leaves the network.
     #[n(2)]
     Leave {
-        /// Its machine.
         #[n(0)]
         machine: NodeId,
     },
@@ -124,17 +118,14 @@ pub enum Decision {
     /// Gives a machine another name.
     #[n(7)]
     Rename {
-        /// The machine.
         #[n(0)]
         machine: NodeId,
-        /// The name.
         #[n(1)]
         name: Name,
     },
     /// Gives a machine another address.
     #[n(8)]
     Assign {
-        /// The machine.
         #[n(0)]
         machine: NodeId,
         /// The IPv4 mesh address.
@@ -144,7 +135,6 @@ pub enum Decision {
     /// Gives a machine tags, service names or prefixes.
     #[n(9)]
     Add {
-        /// The machine.
         #[n(0)]
         machine: NodeId,
         /// The items to add.
@@ -154,7 +144,6 @@ pub enum Decision {
     /// Takes them away.
     #[n(10)]
     Remove {
-        /// The machine.
         #[n(0)]
         machine: NodeId,
         /// The items to remove.
@@ -183,7 +172,6 @@ pub enum Decision {
         /// The versions that it replaces.
         #[n(1)]
         parents: Vec<ChunkId>,
-        /// Its files.
         #[n(2)]
         files: CompressedFiles,
         /// See [`PolicyVersion::is_difference`].
@@ -196,7 +184,6 @@ pub enum Decision {
         /// The number of its epoch.
         #[n(0)]
         epoch: u32,
-        /// The commitment.
         #[n(1)]
         commitment: Commitment,
     },
@@ -215,17 +202,14 @@ pub enum Decision {
     /// Adds, changes or removes a user.
     #[n(19)]
     User {
-        /// The user.
         #[n(0)]
         user: Name,
-        /// The change.
         #[n(1)]
         change: UserChange,
     },
     /// Gives a device to a user, or takes it away.
     #[n(20)]
     Own {
-        /// The device.
         #[n(0)]
         device: Device,
         /// Its user from now on.
@@ -249,7 +233,6 @@ pub struct AuthorityTerms {
 /// The keys of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Keys {
-    /// Its id.
     #[n(0)]
     pub node: NodeId,
     /// Its Noise key. Handshakes verify that by its credential.
@@ -275,10 +258,8 @@ impl Keys {
 /// The content of [`Decision::Admit`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Admission {
-    /// The keys.
     #[n(0)]
     pub keys: Keys,
-    /// The name.
     #[n(1)]
     pub name: Name,
     /// The IPv4 mesh address.
@@ -336,7 +317,6 @@ impl Admission {
 /// Something that a machine has or lacks. Each merges separately.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Item {
-    /// A tag.
     #[n(0)]
     Tag(#[n(0)] Name),
     /// A service name that is reserved for it.
@@ -379,7 +359,6 @@ pub struct RemovedGuest {
 #[expect(clippy::large_enum_variant, reason = "most facts are machines")]
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Inherited {
-    /// A machine.
     #[n(0)]
     Machine(#[n(0)] InheritedMachine),
     /// Keys that were revoked for good.
@@ -388,7 +367,6 @@ pub enum Inherited {
     /// A guest that was removed.
     #[n(2)]
     RemovedGuest(#[n(0)] RemovedGuest),
-    /// A version of the policy.
     #[n(3)]
     Policy(#[n(0)] PolicyVersion),
     /// There is nothing more to inherit.
@@ -402,7 +380,6 @@ pub struct InheritedMachine {
     /// Its keys, name, address and items.
     #[n(0)]
     pub admission: Admission,
-    /// Its role.
     #[n(1)]
     pub role: InheritedRole,
     /// The admin that has signed the credential, or the node itself if the root key has.
@@ -452,10 +429,8 @@ pub enum Note {
     /// It has issued the first certificate of a name to a machine.
     #[n(3)]
     Certified {
-        /// The machine.
         #[n(0)]
         machine: NodeId,
-        /// The name.
         #[n(1)]
         name: Name,
     },
@@ -465,7 +440,6 @@ pub enum Note {
     /// This many ephemeral machines have joined with an invite.
     #[n(5)]
     Counted {
-        /// The invite.
         #[n(0)]
         invite: EntryId,
         /// The number.

@@ -26,14 +26,12 @@ use crate::{Entry, Inherited, Machine, Reason, Statement, StoredLedger, Verdict}
 pub struct Scope {
     /// The public half of the root key.
     pub root: [u8; 32],
-    /// The IPv4 range.
     pub range: Ipv4Net,
     /// The parts of the range that are kept for public members.
     pub pools: Vec<Ipv4Net>,
 }
 
 impl Scope {
-    /// The network's id.
     #[must_use]
     pub fn network(&self) -> NetworkId {
         NetworkId::of_root(&self.root)
@@ -86,7 +84,6 @@ pub struct Changes {
 /// An entry that ends a statement.
 #[derive(Debug, Clone)]
 pub struct Decided {
-    /// The entry.
     pub entry: Entry,
     /// The statement; `None` if a later version has written it.
     pub statement: Option<Statement>,

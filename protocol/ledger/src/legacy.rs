@@ -64,7 +64,6 @@ pub struct LegacyEvent {
     /// The machine that did it, if that is known.
     #[n(1)]
     pub actor: Option<NodeId>,
-    /// The action.
     #[n(2)]
     pub action: Action,
 }

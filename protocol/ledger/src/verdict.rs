@@ -72,7 +72,6 @@ pub struct Verdict {
     pub users: BTreeMap<Name, User>,
     /// The devices that belong to a user, including those that were removed.
     pub owners: BTreeMap<Device, Ownership>,
-    /// The versions of the policy.
     pub versions: BTreeMap<ChunkId, Arc<PolicyVersion>>,
     /// The terms of the CA, once the root key has changed them.
     pub authority: Option<AuthorityTerms>,

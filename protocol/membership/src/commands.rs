@@ -44,7 +44,6 @@ pub struct MembershipQueries<'a> {
 }
 
 impl Membership {
-    /// The commands.
     pub fn commands<'a>(
         &'a mut self,
         view: View<'a>,
@@ -57,7 +56,6 @@ impl Membership {
         }
     }
 
-    /// The queries.
     #[must_use]
     pub fn queries<'a>(
         &'a self,

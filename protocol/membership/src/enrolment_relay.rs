@@ -30,10 +30,12 @@ const MEMBER_ADDRESSES_MIN: usize = 2;
 /// The path between an admin and a joiner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JoinerPath {
-    /// Direct.
     Direct(Remote),
     /// Through a member, which identifies the joiner by a number.
-    Through { member: NodeId, joiner: u64 },
+    Through {
+        member: NodeId,
+        joiner: u64,
+    },
     /// None: the admin renews the login of its own user.
     Own,
 }

@@ -244,7 +244,6 @@ impl Membership {
         self.push(MembershipOutput::SendSecret { to: node, message });
     }
 
-    /// Handles a new session.
     pub fn handle_session(&mut self, node: NodeId, context: &Context<'_>) {
         if let Some(request) = &mut self.epochs.request {
             request.next = request.next.min(context.now + SECRET_REQUEST_DELAY);

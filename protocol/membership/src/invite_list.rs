@@ -18,7 +18,6 @@ use wire::invite::Terms;
 /// An invite of any admin, without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InviteView {
-    /// Its terms.
     pub terms: Terms,
     /// The name of the admin that has made it.
     pub maker: Name,

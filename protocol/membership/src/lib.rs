@@ -119,7 +119,6 @@ use wire::record::{Content, Key};
 use wire::{Candidate, EntryId, InviteId, Name, NodeId, NoisePublicKey};
 
 /// One action. Actions must be carried out in order, before the next input.
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MembershipOutput {
     /// Send a message to a peer, if there is a session.
     Send { to: NodeId, message: Message },

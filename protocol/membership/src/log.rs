@@ -32,7 +32,6 @@ pub struct LogEvent {
     pub unix_s: u64,
     /// The machine that has signed it, or has used the root key for it.
     pub actor: Option<Actor>,
-    /// The action.
     pub action: Action,
     /// Its entry; `None` for an event from before the ledger.
     pub entry: Option<EntryId>,
@@ -47,7 +46,6 @@ pub struct LogEvent {
 /// A machine that has signed or requested something.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Actor {
-    /// Its id.
     pub node: NodeId,
     /// Its latest name.
     pub name: String,

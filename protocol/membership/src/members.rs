@@ -42,7 +42,6 @@ use crate::state::Network;
 /// Whether we accept a node as a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
-    /// A member.
     Member,
     /// It may exchange entries and records, but no packets; see [`Standing::Undecided`] and
     /// [`Standing::Suspended`]. All members have this status while our ledger is in doubt.
@@ -438,7 +437,6 @@ impl Members {
         }
     }
 
-    /// The id of the network.
     pub fn id(&self) -> NetworkId {
         self.network.id()
     }

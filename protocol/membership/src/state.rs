@@ -71,7 +71,6 @@ struct NetworkForm {
 }
 
 impl Network {
-    /// The network's id.
     #[must_use]
     pub fn id(&self) -> NetworkId {
         self.chain.claims().network

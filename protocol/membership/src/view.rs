@@ -21,7 +21,6 @@ pub struct View<'a> {
     pub registry: &'a Registry,
     /// The names that are in use.
     pub names: &'a dyn Names,
-    /// Its peers.
     pub peers: &'a dyn Connections,
     /// The links of other members.
     pub topology: &'a Topology,

@@ -17,7 +17,6 @@ pub type HostedGuests = BTreeMap<u32, HostedGuest>;
 /// A user's request to add a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRequest {
-    /// Its name.
     pub name: Name,
     /// Its public key.
     pub key: GuestKey,
@@ -28,7 +27,6 @@ pub struct GuestRequest {
 /// A guest, as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Guest {
-    /// Its name.
     #[n(0)]
     pub name: Name,
     /// Its public key.
@@ -50,7 +48,6 @@ impl Guest {
 /// A guest of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostedGuest {
-    /// Its name.
     pub name: Name,
     /// Its public key.
     pub key: GuestKey,

@@ -160,7 +160,6 @@ impl NamingInputs<'_> {
 
 /// One effect. Effects must be carried out in order.
 #[derive(Debug)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum NamingOutput {
     /// Sign a record of this node and publish it. `ttl_s` is 0 unless it is a lease that expires.
     Publish {

@@ -18,7 +18,6 @@ use std::time::Instant;
 use wire::policy::PolicyFiles;
 use wire::{Name, NodeId};
 
-/// The queries of naming.
 #[derive(Clone, Copy)]
 pub struct NamingQueries<'a> {
     pub(crate) naming: &'a Naming,

@@ -28,7 +28,6 @@ pub enum PublishError {
     /// The name belongs to another node, which does not share it with this one.
     #[error("the service name {name} belongs to {holder}")]
     Taken {
-        /// The name.
         name: Name,
         /// The name of the node that owns it.
         holder: Name,

@@ -117,11 +117,9 @@ pub struct Params {
     pub identity: Identity,
     /// Its membership.
     pub network: Network,
-    /// Its ledger.
     pub ledger: StoredLedger,
     /// The decisions from before the ledger.
     pub legacy: Legacy,
-    /// Invites that it issued.
     pub invites: Vec<IssuedInvite>,
     /// Records that it held.
     pub records: StoredRecords,

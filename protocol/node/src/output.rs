@@ -30,7 +30,6 @@ pub enum Output {
     /// Write a state file, then report the result through [`super::Node::handle_persisted`].
     /// Actions that depend on the write wait for that.
     Persist {
-        /// The file.
         file: StateFile,
         /// If 0, `bytes` replace the content. Otherwise they are appended, and the write must fail
         /// unless the content has exactly this size.
@@ -44,7 +43,6 @@ pub enum Output {
     Answered {
         /// From [`crate::UserCommands::ask`].
         ticket: u64,
-        /// The result.
         result: Result<users::Granted, component::CommandError>,
     },
     /// Our own mesh addresses have changed.
@@ -60,7 +58,6 @@ pub enum Output {
     AppRecords(Arc<AppRecords>),
     /// The result of [`crate::DirectoryCommands::find`].
     Found {
-        /// The name.
         name: Name,
         /// A zone that contains the service, or is empty if it does not exist; `None` if no replica
         /// of its shard has answered.

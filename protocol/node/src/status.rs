@@ -17,7 +17,6 @@ use wire::{Candidate, Claims, Commitment, Name};
 pub struct View {
     /// Our own claims.
     pub own: Claims,
-    /// The network's name.
     pub network_name: Name,
     /// Whether this machine holds the network's root key.
     pub has_root_key: bool,

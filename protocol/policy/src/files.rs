@@ -75,7 +75,6 @@ pub fn guest_of(file: &str) -> Option<&str> {
     Some(file.strip_prefix("tags of ")?.split_once(" (")?.0)
 }
 
-/// The tags of a guest.
 #[must_use]
 pub fn guest_tags(files: &PolicyFiles, name: &Name, addresses: &[IpAddr]) -> Vec<Name> {
     let lines = files

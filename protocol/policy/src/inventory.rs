@@ -26,7 +26,6 @@ pub struct Inventory {
 /// A node or a guest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Machine {
-    /// Its name.
     pub name: Name,
     /// The name of its host, if it is a guest.
     pub host: Option<Name>,

@@ -353,7 +353,6 @@ impl Workload {
         check_names(self.tags.iter())
     }
 
-    /// Its tags.
     #[must_use]
     pub fn tag_names(&self) -> Vec<Name> {
         self.tags.iter().filter_map(|it| it.parse().ok()).collect()

@@ -60,7 +60,6 @@ pub struct PresenceCommands<'a> {
     view: View<'a>,
 }
 
-/// The queries of presence.
 #[derive(Clone, Copy)]
 pub struct PresenceQueries<'a> {
     sightings: &'a Sightings,
@@ -76,7 +75,6 @@ impl Sightings {
         }
     }
 
-    /// The queries.
     #[must_use]
     pub fn queries<'a>(&'a self, view: View<'a>) -> PresenceQueries<'a> {
         PresenceQueries {

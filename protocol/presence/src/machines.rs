@@ -13,11 +13,9 @@ use wire::{Claims, Kind, Name, NodeId, Revision};
 /// A node or a guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MachineView {
-    /// Its name.
     pub name: Name,
     /// Its IPv6 mesh address, which identifies it.
     pub ipv6: Ipv6Addr,
-    /// Its tags.
     pub tags: Vec<Name>,
     /// The user to whom it was given.
     pub user: Option<Name>,
@@ -34,7 +32,6 @@ pub struct MachineView {
 pub enum MachineDetails {
     /// A member.
     Node {
-        /// Its claims.
         claims: Box<Claims>,
         /// The admin that has admitted it; `None` if the root key has.
         signer: Option<Name>,

@@ -84,10 +84,7 @@ impl std::error::Error for CertificateError {}
 #[serde(rename_all = "kebab-case")]
 pub enum ListenObstacle {
     /// Another program uses the port.
-    InUse {
-        /// The port.
-        port: u16,
-    },
+    InUse { port: u16 },
     /// The port needs privileges.
     NotPermitted,
     /// The machine has no IPv6.
@@ -125,7 +122,6 @@ pub enum Traffic {
 pub enum HostPart {
     /// The addresses and the MTU of the interface.
     Interface,
-    /// The routes.
     Routes,
     /// The rules of nftables.
     Rules,
@@ -171,9 +167,7 @@ pub enum Loss {
     DirectReplies,
     /// Passing the reverse-path filter.
     Marks,
-    /// Forwarding IPv4.
     Ipv4Forwarding,
-    /// Forwarding IPv6.
     Ipv6Forwarding,
     /// Forwarding to this prefix.
     Route(String),

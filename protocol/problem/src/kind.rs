@@ -16,7 +16,6 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum Problem {
     // Membership.
     /// An admin has revoked this machine.

@@ -33,7 +33,6 @@ pub struct Outside {
 /// code and fields. `port` is this machine's UDP port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum OutsideAccess {
     /// A member or a guest has dialled this machine from outside, without a punched hole.
     Dialled,

@@ -15,7 +15,6 @@ const SAVING: &str = "so no packet is sent twice, and an unused session may end"
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum PathReason {
     /// The path is direct.
     Direct,
@@ -76,7 +75,6 @@ pub enum PathReason {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum PathAdvice {
     /// Let the peer join again.
     Readmit,

@@ -10,7 +10,6 @@ use serde::Serialize;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum RoleReason {
     /// It is the exit that the owner has named first.
     FirstExit,

@@ -17,7 +17,6 @@ use crate::CertificateError;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "code", content = "fields", rename_all = "kebab-case")]
 #[non_exhaustive]
-#[expect(missing_docs, reason = "the comment of a variant explains its fields")]
 pub enum Warning {
     /// An admin was removed while no peer was connected, so its latest decisions may be void.
     NotCaughtUp { admin: String },

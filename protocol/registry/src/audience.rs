@@ -15,7 +15,6 @@ pub struct Audience {
 /// One of the two nodes of an [`Audience`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct End {
-    /// Its id.
     pub node: NodeId,
     /// Whether it holds only the soft state that it needs itself.
     pub is_leaf: bool,

@@ -27,7 +27,6 @@ pub struct ZoneGuest {
     pub name: Name,
     /// The member that hosts it.
     pub host: NodeId,
-    /// The host's name.
     pub host_name: Name,
     /// The guest's WireGuard public key.
     pub key: GuestKey,
@@ -99,7 +98,6 @@ impl Guests {
             .flat_map(|(host, guests)| guests.iter().map(move |(name, guest)| (*host, name, guest)))
     }
 
-    /// The guests of one host.
     pub fn of_host(&self, host: &NodeId) -> impl Iterator<Item = (&Name, &Guest)> {
         self.hosts.get(host).into_iter().flatten()
     }

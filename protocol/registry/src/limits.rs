@@ -72,7 +72,6 @@ pub struct Quota {
     pub total: usize,
 }
 
-/// The quota of a kind.
 #[must_use]
 pub fn quota(kind: Kind) -> Quota {
     let rules = kind.rules();

@@ -87,7 +87,6 @@ impl Merge {
 /// The quota that rejected a record because lower keys already fill it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum RefusalReason {
-    /// The owner's quota.
     #[error("the owner has too many records")]
     OwnerQuota,
     /// The quota for all owners.
@@ -313,7 +312,6 @@ impl Registry {
         hashes.into_iter().for_each(|hash| self.remove(hash));
     }
 
-    /// The record of a key.
     #[must_use]
     pub fn get(&self, key: &Key) -> Option<&Record> {
         self.entry(key)?.record()

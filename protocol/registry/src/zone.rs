@@ -54,7 +54,6 @@ pub struct Zone {
 /// A member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ZoneNode {
-    /// Its id.
     pub node: NodeId,
     /// Its IPv4 mesh address.
     pub v4: Ipv4Addr,
@@ -79,7 +78,6 @@ pub struct ZoneService {
 pub struct Instance {
     /// The node that publishes it.
     pub node: NodeId,
-    /// The node's name.
     pub node_name: Name,
     /// The node's IPv4 mesh address.
     pub v4: Ipv4Addr,

@@ -27,7 +27,6 @@ use wire::datagram::{Report, ShapedContent, ShapedHeader};
 /// A datagram to send.
 #[derive(Debug)]
 pub struct Transmit<'a, P> {
-    /// Its path.
     pub path: P,
     /// The start of its plaintext.
     pub header: ShapedHeader,

@@ -22,7 +22,6 @@ use naming::GuestRequest;
 /// Where a new guest is added, and for whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestPlan {
-    /// The guest.
     pub guest: GuestId,
     /// Its user, who must claim it first.
     pub user: Option<Name>,
@@ -36,7 +35,6 @@ pub struct GuestPlan {
 pub struct HostingRequest {
     /// Whether the guest sends its internet traffic through this machine.
     pub is_full_tunnel: bool,
-    /// The guest.
     pub guest: GuestRequest,
     /// Identifies the request.
     pub id: RequestId,

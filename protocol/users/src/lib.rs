@@ -70,7 +70,6 @@ pub struct View<'a> {
     pub access: &'a Access,
     /// The records of spent tokens.
     pub directory: &'a Directory,
-    /// The peers.
     pub peers: &'a Peers,
 }
 
@@ -84,7 +83,6 @@ pub enum UsersOutput {
     Answered {
         /// From [`UserCommands::ask`].
         ticket: u64,
-        /// The result.
         result: Result<Granted, CommandError>,
     },
     /// Rename a guest of this node, and pass the result to [`UserCommands::answer_request`].
@@ -130,7 +128,6 @@ pub struct UserQueries<'a> {
 }
 
 impl Users {
-    /// The commands.
     pub fn commands<'a>(
         &'a mut self,
         membership: MembershipCommands<'a>,
@@ -143,7 +140,6 @@ impl Users {
         }
     }
 
-    /// The queries.
     #[must_use]
     pub fn queries<'a>(
         &'a self,
@@ -188,7 +184,6 @@ impl Users {
 /// A user with all devices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserView {
-    /// The name.
     pub name: Name,
     /// Whether an admin has chosen or approved the name.
     pub is_approved: bool,

@@ -38,7 +38,6 @@ use wire::NodeId;
 pub struct LoginTask {
     /// Identifies it.
     pub ticket: u64,
-    /// The work.
     pub work: LoginWork,
 }
 
@@ -46,9 +45,7 @@ pub struct LoginTask {
 pub enum LoginWork {
     /// Redeem an authorization code, for [`LoginOutcome::Tokens`].
     Redeem {
-        /// The provider.
         provider: Arc<Provider>,
-        /// The code.
         code: String,
         /// Its code verifier.
         verifier: String,
@@ -59,7 +56,6 @@ pub enum LoginWork {
     Code(Arc<Provider>),
     /// Use a refresh token, for [`LoginOutcome::Tokens`]. [`LoginRefusal::Denied`] ends the login.
     Refresh {
-        /// The provider.
         provider: Arc<Provider>,
         /// The refresh token.
         token: Zeroizing<String>,
@@ -72,7 +68,6 @@ pub enum LoginWork {
     Verify {
         /// The workloads of the network.
         workloads: Arc<BTreeMap<Name, Workload>>,
-        /// The token.
         token: Zeroizing<String>,
         /// The audience of a token for any machine of this network.
         audience: String,
@@ -87,7 +82,6 @@ pub enum LoginOutcome {
     EnterCode {
         /// The provider's page for that.
         url: String,
-        /// The code.
         code: String,
     },
     /// The provider has issued tokens.
@@ -118,7 +112,6 @@ pub struct Tokens {
 pub struct VerifiedToken {
     /// The workloads whose issuer has signed it. Their conditions are not checked yet.
     pub workloads: Vec<Name>,
-    /// Its claims.
     pub claims: Claims,
     /// A digest of its signed part, unless its audience names the machine.
     pub unbound: Option<u64>,

@@ -29,7 +29,6 @@ pub struct SshLogin {
 /// A request that waits for [`UserCommands::certify`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateRequest {
-    /// The login.
     pub login: SshLogin,
     /// The Ed25519 public key to certify.
     pub key: [u8; 32],

@@ -98,7 +98,6 @@ pub enum CertificateMessage {
     /// An admin refuses a request.
     #[n(2)]
     Refused {
-        /// The reason.
         #[n(0)]
         reason: Refusal,
         /// The requested name, if there was one.

@@ -194,7 +194,6 @@ pub enum Message {
         /// The receiver's label for the circuit.
         #[n(0)]
         label: u64,
-        /// The reason.
         #[n(1)]
         reason: CircuitEnd,
     },
@@ -287,7 +286,6 @@ pub enum Message {
         /// Repeated in the answer.
         #[n(0)]
         nonce: u16,
-        /// The name.
         #[n(1)]
         name: LookupName,
     },

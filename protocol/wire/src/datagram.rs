@@ -239,7 +239,6 @@ pub struct CookieReply {
     pub receiver: u32,
     /// A random nonce.
     pub nonce: [u8; COOKIE_NONCE_LENGTH],
-    /// The sealed cookie.
     pub sealed: [u8; SEALED_COOKIE_LENGTH],
     /// A MAC under a key derived from the network secret. Replies from non-members are dropped
     /// without further processing.
@@ -546,7 +545,6 @@ fn append_macs(mut bytes: Vec<u8>, keys: &MacKeys, cookie: Option<&Cookie>) -> V
     bytes
 }
 
-/// Writes a cookie reply.
 #[must_use]
 pub fn write_cookie_reply(reply: &CookieReply) -> Vec<u8> {
     [&reply.covered()[..], &reply.mac].concat()

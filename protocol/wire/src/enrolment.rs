@@ -101,7 +101,6 @@ pub struct Request {
 /// The payload of the third message to a member other than the issuer.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SignedRequest {
-    /// The request.
     #[n(0)]
     pub request: Request,
     /// Proves that the joiner holds the invite.
@@ -152,7 +151,6 @@ pub enum Answer {
     /// The joiner is now a member.
     #[n(0)]
     Accepted {
-        /// The network's name.
         #[n(0)]
         network_name: Name,
         /// The joiner's credential chain.
@@ -183,7 +181,6 @@ pub enum Answer {
     /// No admin is reachable, and the joiner can become a provisional member.
     #[n(2)]
     Offered {
-        /// The offer.
         #[n(0)]
         offer: Offer,
     },

@@ -40,7 +40,6 @@ pub enum EpochMessage {
         /// The epoch number.
         #[n(0)]
         epoch: u32,
-        /// The secret.
         #[n(1)]
         secret: ByteArray<32>,
     },

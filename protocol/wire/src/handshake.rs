@@ -41,7 +41,6 @@ impl Suite {
     }
 }
 
-/// The payload of an initiation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct InitiationPayload {
     /// Increases with every initiation of a node: the number of its starts, then milliseconds since
@@ -82,7 +81,6 @@ impl InitiationPayload {
     }
 }
 
-/// The payload of a response.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum ResponsePayload {
     /// The session is established.

@@ -31,7 +31,6 @@ pub const ADDRESSES_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum InviteRole {
-    /// A member.
     #[n(0)]
     Member,
     /// A member that may invite machines, assign addresses and revoke nodes.
@@ -48,10 +47,8 @@ pub enum InviteRole {
 #[derive(Clone, PartialEq, Eq, Encode, Decode, derive_more::Debug)]
 #[debug("Invite({id:?} to {network_name})")]
 pub struct Invite {
-    /// The network.
     #[n(0)]
     pub network: NetworkId,
-    /// The network's name.
     #[n(1)]
     pub network_name: Name,
     /// The admin that created the invite.

@@ -32,14 +32,12 @@ pub enum LedgerMessage {
     /// Requests an entry and its nearest ancestors, the latest first.
     #[n(2)]
     Fetch {
-        /// The entry.
         #[n(0)]
         id: EntryId,
     },
     /// Encoded entries: new ones, or a part of the answer to a request.
     #[n(3)]
     Entries {
-        /// The entries.
         #[n(0)]
         entries: Vec<ByteVec>,
         /// Whether this is the last part of an answer.

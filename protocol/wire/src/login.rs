@@ -96,14 +96,12 @@ pub enum LoginReply {
         /// The provider's page for that.
         #[n(0)]
         url: String,
-        /// The code.
         #[n(1)]
         code: String,
     },
     /// The provider has accepted the code. The user or an admin must confirm the machine.
     #[n(4)]
     Confirm {
-        /// The user.
         #[n(0)]
         user: Name,
         /// The admin that waits for the confirmation.

@@ -38,7 +38,6 @@ pub struct VersionHeader {
     pub parents: Vec<ChunkId>,
 }
 
-/// A version of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct PolicyVersion {
     /// The id of its entry in the ledger. An inherited version keeps its former id.
@@ -50,7 +49,6 @@ pub struct PolicyVersion {
     /// The admin that has signed it.
     #[n(2)]
     pub author: NodeId,
-    /// Its files.
     #[n(3)]
     pub files: CompressedFiles,
     /// Whether `files` has only those that differ from its single parent. An empty file is then one

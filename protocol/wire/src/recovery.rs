@@ -70,12 +70,7 @@ pub enum RecoveryError {
         "this recovery key has a typing error in line {line} at column {column}: compare it with \
          the paper; after the prefix, it has no 0, 1, 8 or 9"
     )]
-    Typo {
-        /// Its line.
-        line: usize,
-        /// Its column.
-        column: usize,
-    },
+    Typo { line: usize, column: usize },
     /// The recovery key has another format version.
     #[error(
         "this recovery key was created by another version of Hopmesh: install the same or a later \

@@ -25,7 +25,6 @@ impl Revision {
         (number > 0).then_some(Self(number))
     }
 
-    /// The number.
     #[must_use]
     pub const fn number(self) -> u16 {
         self.0

@@ -229,13 +229,11 @@ pub enum TargetError {
 }
 
 impl Target {
-    /// The host.
     #[must_use]
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// The port.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.get()

@@ -28,9 +28,7 @@ pub mod tcp_flag {
 /// The transport protocols whose checksums this crate can compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransportKind {
-    /// TCP.
     Tcp,
-    /// UDP.
     Udp,
 }
 

@@ -12,7 +12,6 @@ use crate::{GuestKey, Invite, InviteId, Name, NetworkId, NodeId};
 /// The user to whom a machine or a guest belongs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
-    /// The user's name.
     pub user: Name,
     /// The user's groups, in ascending order.
     pub groups: Vec<Name>,
@@ -29,7 +28,6 @@ pub enum UserMessage {
         /// Identifies the request, so that a repetition has no second effect.
         #[n(0)]
         nonce: u64,
-        /// The request.
         #[n(1)]
         request: UserRequest,
     },
@@ -39,13 +37,11 @@ pub enum UserMessage {
         /// The nonce of the request.
         #[n(0)]
         nonce: u64,
-        /// The answer.
         #[n(1)]
         answer: UserAnswer,
     },
 }
 
-/// A user's request.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum UserRequest {
     /// Asks an admin for an invite that adds one machine of the user.
@@ -76,10 +72,8 @@ pub enum UserRequest {
     /// Asks a host to add a guest that the user has claimed.
     #[n(6)]
     HostGuest {
-        /// The guest.
         #[n(0)]
         guest: GuestId,
-        /// Its name.
         #[n(1)]
         name: Name,
         /// Whether it sends its internet traffic through the host.
@@ -137,7 +131,6 @@ pub struct Confirmation {
 /// Identifies a guest. Its key alone does not, because any host can claim any key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct GuestId {
-    /// Its host.
     #[n(0)]
     pub host: NodeId,
     /// Its WireGuard public key.
@@ -175,7 +168,6 @@ fn consent_message(network: &NetworkId, key: GuestKey, user: &Name) -> Vec<u8> {
 /// A request for a certificate with which a local account of the sender logs in once.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SshRequest {
-    /// The server.
     #[n(0)]
     pub server: NodeId,
     /// The account on the server.

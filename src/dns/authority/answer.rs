@@ -18,7 +18,6 @@ use crate::dns::limits::{
 /// The content of a response.
 #[derive(Debug)]
 pub(in crate::dns) struct Answer {
-    /// The response code.
     pub(in crate::dns) code: ResponseCode,
     /// The requested records.
     pub(in crate::dns) answers: Vec<Record>,

@@ -23,7 +23,6 @@ pub(super) enum Entry<'a> {
     EmptyNonTerminal,
     /// The apex of a zone.
     Apex,
-    /// A node.
     Node(&'a ZoneNode),
     /// A guest of a node.
     Guest(&'a ZoneGuest),

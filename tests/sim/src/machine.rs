@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use wire::handshake::Suite;
 use wire::{Candidate, Invite, Name, NodeId, Revisions};
 
-/// The state of a machine.
 pub enum MachineState {
     /// The machine is off, or its daemon does not run.
     Off,
@@ -217,7 +216,6 @@ impl Machine {
         }
     }
 
-    /// Its node id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.identity.node()

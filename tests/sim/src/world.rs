@@ -56,7 +56,6 @@ impl std::fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// A scheduled event.
 enum ScheduledEvent {
     Datagram {
         sender: usize,

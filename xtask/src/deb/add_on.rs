@@ -27,7 +27,6 @@ pub(super) const ADD_ONS: &[Package] = &[
     include!("../../../addons/share/packaging/deb.rs"),
 ];
 
-/// One package.
 pub(super) struct Package {
     /// The name of the package, its unit and its user.
     pub(super) name: &'static str,

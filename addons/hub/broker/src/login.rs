@@ -11,7 +11,6 @@ use crate::packet::{self, Packet, Version};
 pub struct Login {
     /// The user name.
     pub name: String,
-    /// The password.
     pub password: Vec<u8>,
     /// The CONNACK that refuses them, in the client's version of MQTT.
     pub refusal: Vec<u8>,

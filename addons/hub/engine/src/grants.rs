@@ -33,7 +33,6 @@ impl Grants {
         self.patterns(action).any(|pattern| covers(pattern, name))
     }
 
-    /// The patterns of one action.
     pub fn patterns(&self, action: Action) -> impl Iterator<Item = &str> {
         self.0
             .iter()

@@ -58,7 +58,6 @@ struct End {
     is_closed: bool,
 }
 
-/// The node ID of a hub.
 #[must_use]
 pub fn node(hub: usize) -> NodeId {
     format!("node{hub}")

@@ -16,7 +16,6 @@ pub mod fuzz;
     clippy::too_many_lines,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
-    missing_docs,
     unused_qualifications,
     reason = "generated from the files in `proto`"
 )]

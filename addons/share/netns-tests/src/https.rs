@@ -20,7 +20,6 @@ const OWN_ETC: &[&str] = &[
 
 /// A machine that runs a node and an agent.
 pub struct Member<'m> {
-    /// The machine.
     pub machine: &'m Machine,
     /// `hopmesh-share`.
     pub agent: AddOn<'m>,

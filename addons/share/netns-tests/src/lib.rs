@@ -62,7 +62,6 @@ impl<'m> Share<'m> {
 /// A running `hopmesh open`. Dropping it kills it.
 pub struct Visitor<'m> {
     machine: &'m Machine,
-    /// Its process.
     pub process: Process,
     /// The local address of the service.
     pub address: SocketAddr,

@@ -147,7 +147,6 @@ pub enum Phase {
 pub struct Machine {
     /// The name of its node.
     pub name: String,
-    /// The ID of its node.
     pub id: NodeId,
     /// Its mesh addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,

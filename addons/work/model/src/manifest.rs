@@ -164,7 +164,6 @@ pub enum Content {
     Workload(Box<Workload>),
     /// Another name for the replicas of the same namespace that have all these labels.
     Service {
-        /// The labels.
         selector: Labels,
         /// The ports of the service, each with the replica's port that it forwards to.
         ports: Vec<(Port, u16)>,

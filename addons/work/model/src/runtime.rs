@@ -84,7 +84,6 @@ pub struct VolumeUse {
 pub enum Attach {
     /// The container's log, as [`Frame::Output`].
     Logs {
-        /// The container.
         container: Option<String>,
         /// Whether the stream waits for more output.
         follow: bool,
@@ -97,7 +96,6 @@ pub enum Attach {
     /// A command with the container's user, files, network and limits. It is killed when the stream
     /// closes.
     Exec {
-        /// The container.
         container: Option<String>,
         /// The program and its arguments.
         command: Vec<String>,
@@ -105,10 +103,7 @@ pub enum Attach {
         terminal: bool,
     },
     /// The input and the further output of the container's main process, and then its exit code.
-    Main {
-        /// The container.
-        container: Option<String>,
-    },
+    Main { container: Option<String> },
     /// A TCP connection to this port on the replica's loopback interface, as [`Frame::Input`] and
     /// [`Frame::Output`].
     Port(u16),

@@ -27,7 +27,6 @@ pub struct Head {
 /// A machine that may start a member of a new etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Founder {
-    /// Its ID.
     pub node: NodeId,
     /// Its name in DNS.
     pub name: String,

@@ -100,7 +100,6 @@ pub enum Mode {
 /// An amount of memory and processor time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Memory.
     pub memory_bytes: u64,
     /// Thousandths of a core.
     pub millicpus: u32,

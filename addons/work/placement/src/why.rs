@@ -11,7 +11,6 @@ use crate::{Founder, Machine, Mode, NodeId, Resources, Share, Slot, Spec, View};
 /// The relation of one machine to a workload.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verdict {
-    /// The ID of its node.
     pub node: NodeId,
     /// The name of its node.
     pub name: String,

@@ -74,7 +74,6 @@ pub enum ResticCommand {
     Prune,
     /// Stages these volumes from a snapshot.
     Restore {
-        /// The snapshot.
         snapshot: String,
         /// Volumes that it contains.
         volumes: Vec<Volume>,

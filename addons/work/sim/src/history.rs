@@ -5,9 +5,7 @@ use work_placement::Slot;
 /// A period in which the process of a replica could act.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Run {
-    /// Its machine.
     pub machine: usize,
-    /// Its slot.
     pub slot: Slot,
     /// Whether the replica needed a lock.
     pub is_exclusive: bool,

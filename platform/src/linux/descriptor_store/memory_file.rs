@@ -14,33 +14,20 @@ pub struct MemoryFile(File);
 
 impl MemoryFile {
     /// Creates an empty file. The name is only for debugging.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn create(name: &str) -> io::Result<Self> {
         Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
     }
 
     /// Reads from `offset` on, and returns the number of bytes.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.0.read_at(buffer, offset)
     }
 
-    /// Writes all bytes at `offset`.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(bytes, offset)
     }
 
     /// Sets `length` bytes at `offset` to zero, and frees their memory.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn erase(&self, offset: u64, length: u64) -> io::Result<()> {
         Ok(fallocate(
             &self.0,

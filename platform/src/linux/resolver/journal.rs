@@ -32,7 +32,6 @@ pub(super) enum Undo {
     /// Our record in resolvconf.
     #[n(2)]
     Record {
-        /// Its name.
         #[n(0)]
         name: String,
     },

@@ -50,9 +50,6 @@ struct Process {
 
 impl Sessions {
     /// Opens the folder of a network.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn open(network: &str) -> io::Result<Self> {
         let folder = Path::new(ROOT).join(network);
         durable::create_directory(&folder, 0o700)?;
@@ -75,9 +72,6 @@ impl Sessions {
     }
 
     /// Takes the watcher's lock, which ends with the file. `None` if another process has it.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn lock(&self) -> io::Result<Option<File>> {
         let folder = File::open(&self.folder)?;
         match folder.try_lock() {
@@ -88,9 +82,6 @@ impl Sessions {
     }
 
     /// The open sessions. Forgets those that have ended.
-    ///
-    /// # Errors
-    /// The system's.
     pub fn list(&self) -> io::Result<Vec<Session>> {
         let mut open = vec![];
         for entry in fs::read_dir(&self.folder)? {

@@ -63,7 +63,6 @@ pub struct Sessions(Infallible);
 /// Does not exist.
 #[derive(Debug)]
 pub struct Session {
-    /// Its description.
     pub description: String,
     never: Infallible,
 }

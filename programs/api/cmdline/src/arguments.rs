@@ -63,7 +63,6 @@ pub struct StartOptions {
     #[arg(long)]
     pub foreground: bool,
     #[arg(help = format!("Run the node without {ROOT} or a TUN device; programs reach the mesh through a proxy"))]
-    #[expect(missing_docs, reason = "its help depends on the system")]
     #[arg(long)]
     pub userspace: bool,
 }

@@ -40,7 +40,6 @@ pub enum ConfigError {
 /// The file from the command line, which must exist, or else the network's own file.
 #[derive(Debug, Clone, Default)]
 pub struct ConfigFile {
-    /// Its path.
     pub path: PathBuf,
     is_required: bool,
 }

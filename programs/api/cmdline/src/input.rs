@@ -178,9 +178,6 @@ pub fn read_text(path: &Path, length_max: usize) -> Result<Zeroizing<String>, Fa
 }
 
 /// Opens a file, or standard input for `-`.
-///
-/// # Errors
-/// The system's.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdin()));

@@ -51,6 +51,8 @@
 //!
 //! Add-ons are Linux programs. Other systems have only the parts that `hopmesh` and `hopmeshd` use.
 
+#![warn(missing_docs)]
+
 #[cfg(target_os = "linux")]
 mod arguments;
 pub mod catalog;

@@ -25,16 +25,12 @@ pub enum Request {
     },
     /// Announce this machine under an info hash (BEP 5).
     Announce {
-        /// The info hash.
         info_hash: [u8; 20],
         /// Our public UDP port.
         port: u16,
     },
     /// Look up machines that have announced themselves under an info hash.
-    Lookup {
-        /// The info hash.
-        info_hash: [u8; 20],
-    },
+    Lookup { info_hash: [u8; 20] },
     /// Poll a slot, and report each new value that another machine writes.
     Listen {
         /// The seed of the slot's key.
@@ -100,7 +96,6 @@ pub enum Event {
     },
     /// A node sees our socket at a port of the IP address that most nodes report.
     Observed {
-        /// The node.
         node: SocketAddrV4,
         /// Our address.
         address: SocketAddrV4,

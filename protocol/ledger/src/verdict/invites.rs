@@ -15,7 +15,6 @@ use crate::{Admission, Decision};
 /// An invite that counts. Whether it has expired depends on the reader's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invite {
-    /// Its entry.
     pub entry: EntryId,
     /// The admin that has made it.
     pub maker: NodeId,
@@ -28,7 +27,6 @@ pub struct Invite {
 }
 
 impl Invite {
-    /// Its terms.
     #[must_use]
     pub fn terms(&self) -> &Terms {
         self.signed.terms()

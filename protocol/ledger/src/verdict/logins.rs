@@ -30,7 +30,6 @@ pub enum Sso {
 /// A login of a user. It counts for all of the user's devices.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
-    /// The account.
     pub account: Account,
     /// The entry of the login.
     pub entry: EntryId,

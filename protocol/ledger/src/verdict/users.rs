@@ -44,7 +44,6 @@ impl User {
 /// The user of a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ownership {
-    /// The user's name.
     pub user: Name,
     /// Whether that user was removed. The device stays blocked, whoever has the name now.
     pub has_lapsed: bool,

@@ -30,7 +30,6 @@ pub enum LoginMethod {
 pub enum LoginPrompt {
     /// Log in at this page. Pass the resulting code to [`Joiner::handle_grant`].
     Browse {
-        /// The page.
         page: Page,
         /// The nonce for the authorization request.
         nonce: String,
@@ -41,12 +40,10 @@ pub enum LoginPrompt {
     EnterCode {
         /// The provider's page for that.
         url: String,
-        /// The code.
         code: String,
     },
     /// Confirm this machine on another one; see [`wire::user::Confirmation`].
     Confirm {
-        /// The user.
         user: Name,
         /// The admin that waits for the confirmation.
         admin: Name,

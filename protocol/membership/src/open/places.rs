@@ -25,7 +25,6 @@ use wire::open::Listing;
 /// A machine that has proved its keys and its address.
 #[derive(Debug, Clone, Copy)]
 pub struct Applicant {
-    /// Its id.
     pub node: NodeId,
     /// The prefix of its underlay address.
     pub prefix: Prefix,

@@ -46,7 +46,6 @@ impl From<NodeId> for ExitChoice {
     }
 }
 
-/// The state of an exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExitState {
     /// It is connected and forwards packets.
@@ -63,12 +62,9 @@ pub enum ExitState {
     Gone,
 }
 
-/// An exit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExitView {
-    /// The node.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// Whether packets can leave through it.
     pub state: ExitState,

@@ -12,7 +12,6 @@ use wire::{Name, NodeId};
 /// A prefix that a node is a router for, or wants to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteView {
-    /// The prefix.
     pub prefix: IpNet,
     /// The state of the route on this machine.
     pub state: RouteState,
@@ -25,9 +24,7 @@ pub struct RouteView {
 /// A router of a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterView {
-    /// The node.
     pub node: NodeId,
-    /// Its name.
     pub name: Name,
     /// The route that it advertises; `None` if it does not advertise one.
     pub offer: Option<AdvertisedRoute>,

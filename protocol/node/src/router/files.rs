@@ -145,7 +145,6 @@ impl Node {
         }
     }
 
-    /// Writes a file now.
     pub(crate) fn write_file(&mut self, file: StateFile, now: Instant) {
         let bytes = match file {
             StateFile::Records => return self.write_records(),

@@ -16,7 +16,6 @@ use wire::{Claims, Name, NodeId};
 /// Inputs of the zone other than services.
 #[derive(Clone, Copy)]
 pub struct ZoneInputs<'a> {
-    /// Name of the network.
     pub network: &'a Name,
     /// This node.
     pub own: NodeId,

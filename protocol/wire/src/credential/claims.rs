@@ -129,9 +129,7 @@ impl Roles {
 /// Claims of the network about a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claims {
-    /// The network.
     pub network: NetworkId,
-    /// The node.
     pub node: NodeId,
     /// The node's Noise key. Every handshake proves its possession.
     pub noise_key: NoisePublicKey,

@@ -25,13 +25,10 @@ const PLACE_LABEL: &[u8] = b"hopmesh provisional place ";
 /// The claims that a provisional member signs itself.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Place {
-    /// The node.
     #[n(0)]
     pub node: NodeId,
-    /// Its Noise key.
     #[n(1)]
     pub noise_key: NoisePublicKey,
-    /// Its name.
     #[n(2)]
     pub name: Name,
     /// Its IPv4 mesh address.

@@ -50,7 +50,6 @@ pub enum ShapedContent {
     Packet = 1,
     /// An inner packet without a valid TCP or UDP checksum.
     ChecksumOffloaded = 2,
-    /// A [`Report`].
     Report = 3,
     /// A [`super::VwirePrefix`], and a packet or frame of a virtual wire.
     Vwire = 4,
@@ -105,7 +104,6 @@ impl ShapedHeader {
         })
     }
 
-    /// Encodes the header.
     #[must_use]
     pub fn encode(&self) -> [u8; SHAPED_HEADER_LENGTH] {
         let [a, b] = self.original_distance.to_le_bytes();

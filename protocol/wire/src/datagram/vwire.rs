@@ -128,7 +128,6 @@ impl VwireHeader {
         })
     }
 
-    /// Encodes the header.
     #[must_use]
     pub fn encode(&self) -> [u8; HEADER_LENGTH] {
         let mut header = match self.form {

@@ -27,7 +27,6 @@ const PROOF_LABEL: &[u8] = b"hopmesh invite proof ";
 /// What an invite grants, and to how many machines.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Terms {
-    /// The invite.
     #[n(0)]
     pub id: InviteId,
     /// Verifies the [`InviteProof`] of a joiner.
@@ -182,7 +181,6 @@ impl SignedTerms {
         Ok((Self { terms, bytes }, signed))
     }
 
-    /// The terms.
     #[must_use]
     pub fn terms(&self) -> &Terms {
         &self.terms

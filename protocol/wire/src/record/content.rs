@@ -69,7 +69,6 @@ pub enum Content {
     PolicyReport {
         /// The node. The reader must check that it is a member.
         node: NodeId,
-        /// Its report.
         report: PolicyReport,
     },
     /// The software that a node runs.
@@ -136,7 +135,6 @@ pub enum Content {
     AppRecord {
         /// The node on which the program runs. The reader must check that it is a member.
         node: NodeId,
-        /// The name.
         name: AppRecordName,
         /// The value, which only programs interpret.
         value: Vec<u8>,
@@ -147,7 +145,6 @@ pub enum Content {
     InviteNote {
         /// The admin. The reader must check that it is one.
         by: NodeId,
-        /// Its note.
         note: InviteNote,
     },
     /// A member serves as a lighthouse.

@@ -65,7 +65,6 @@ pub enum Sighting {
     /// A node has closed its session with the owner, or stopped answering.
     #[n(0)]
     NodeGone {
-        /// The node.
         #[n(0)]
         node: NodeId,
         /// When it was last online.

@@ -31,7 +31,6 @@ pub fn node(key: &SigningKey) -> NodeId {
     NodeId(key.verifying_key().to_bytes())
 }
 
-/// Returns the ID of the network.
 #[must_use]
 pub fn network() -> NetworkId {
     NetworkId::of_root(&root().verifying_key().to_bytes())

@@ -17,7 +17,6 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A home and a laptop in a world with a DHT.
 pub struct Pair {
-    /// The world.
     pub world: World,
     /// The segment of the home, and the one behind its outermost router.
     home: (Realm, Realm),

@@ -185,7 +185,6 @@ impl World {
         }
     }
 
-    /// Closes sockets of a machine.
     pub fn close_sockets(&mut self, machine: usize, first: SocketId, count: u16) {
         let end = first.0.saturating_add(count);
         self.machines[machine]

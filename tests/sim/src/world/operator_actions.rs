@@ -325,7 +325,6 @@ impl World {
             .map(|node| node.status(self.now()))
     }
 
-    /// A machine's mesh address.
     #[must_use]
     pub fn mesh_address(&self, machine: usize, family: Family) -> Option<IpAddr> {
         let own = self.machines[machine].node()?.membership().claims();

@@ -11,7 +11,6 @@ use wire::Name;
 /// The result of [`NamingCommands::revoke_guest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestRevocation {
-    /// The guest.
     pub guest: ZoneGuest,
 }
 
