@@ -10,11 +10,6 @@ permissions:
   contents: read
 
 jobs:
-  # `.ci/run` leaves out the slow parts of these groups if a record says that they have passed.
-  lints-and-add-ons:
-    uses: ./.github/workflows/debian.yml
-    with:
-      command: cargo xtask test lint hub nsm share work
   long:
     uses: ./.github/workflows/debian.yml
     with:

@@ -24,10 +24,8 @@ Usage: cargo xtask COMMAND
   join [ARGUMENTS]   builds hopmesh and runs `hopmesh join ARGUMENTS` as root, which asks for the invite
   test               installs the programs that the VPN's tests need, then runs these tests
   test GROUP...      unit, sim, netns: one kind of them; `test netns -- roaming` selects by name;
-                     hub, nsm, share, work: the tests of an add-on; with `--if-changed`, only its
-                     unit tests if the others have passed since it or the API changed;
-                     lint: formatting, licences, clippy, documentation and links; with
-                     `--if-changed`, clippy and rustdoc only after a change since they passed;
+                     hub, nsm, share, work: the tests of an add-on;
+                     lint: formatting, licences, linters, types, documentation and links;
                      quick: compiles everything, and tests the packages that you have changed;
                      mixed: networks with the programs of the oldest supported version;
                      long: the slow tests of real programs, for releases;

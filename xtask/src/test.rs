@@ -12,7 +12,6 @@
 
 pub(crate) mod add_on;
 mod documents;
-mod fingerprint;
 mod lint;
 mod nextest;
 mod oldest;
@@ -27,7 +26,6 @@ use std::thread;
 use crate::privilege::Privilege;
 use crate::process::{Failure, when_idle, workspace};
 use crate::setup::{packages, tools};
-use fingerprint::Fingerprint;
 use nextest::Nextest;
 use selection::{Group, Selection};
 use summary::Summary;
@@ -136,19 +134,6 @@ fn run_tests(
     root: Option<Privilege>,
     summary: &mut Summary,
 ) {
-    // A change during the run must not count as tested.
-    let fingerprints: Vec<_> = selection
-        .add_ons
-        .iter()
-        .filter_map(|add_on| add_on.fingerprint())
-        .collect();
-    for add_on in &selection.unchanged {
-        println!(
-            "{}: only its unit tests run, because it and the API have not changed",
-            add_on.name
-        );
-    }
-
     // The portable daemon's crates compile one after the other, so the unit tests run beside them.
     thread::scope(|scope| {
         let portable = scope.spawn(|| {
@@ -174,12 +159,6 @@ fn run_tests(
         summary.merge(idle.join().expect("no step panics"));
     });
 
-    if selection.filters.is_empty()
-        && summary.is_success()
-        && let Err(failure) = fingerprints.iter().try_for_each(Fingerprint::save)
-    {
-        summary.fail("fingerprints", &failure);
-    }
     if selection.has(Group::Mixed) {
         mixed_networks(nextest, root, summary);
     }

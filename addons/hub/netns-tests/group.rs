@@ -7,6 +7,5 @@ AddOn {
         downloaded: &["mosquitto"],
     },
     tools: &[],
-    sources: &[],
     benchmark: Benchmark { name: "topics", crates: &["hopmesh-hub"] },
 }

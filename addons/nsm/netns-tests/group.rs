@@ -4,6 +4,5 @@ AddOn {
     name: "nsm",
     packages: Packages { installed: &[], downloaded: &[] },
     tools: &[],
-    sources: &["programs/daemon/src/vwires/", "platform/src/linux/vwire"],
     benchmark: Benchmark { name: "wires", crates: &["hopmesh-nsm", "hopmesh-nsm-vwire", "hopmesh-nsm-helper"] },
 }

@@ -5,6 +5,5 @@ AddOn {
     // Pebble is an ACME server for tests. The package `certbot` would also start a timer.
     packages: Packages { installed: &["pebble", "python3-certbot"], downloaded: &[] },
     tools: &[],
-    sources: &["protocol/dht/", "nat/src/"],
     benchmark: Benchmark { name: "share", crates: &["hopmesh-share"] },
 }

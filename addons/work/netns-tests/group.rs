@@ -26,14 +26,5 @@ AddOn {
             source: Source::Conda { package: "k9s", version: "0.50" },
         },
     ],
-    sources: &[
-        "addons/hub/",
-        "addons/nsm/",
-        "programs/daemon/src/vwires/",
-        "protocol/policy/src/replicas",
-        "src/dns/view",
-        "src/driver/guest_leases",
-        "src/driver/reservations",
-    ],
     benchmark: Benchmark { name: "work", crates: &["hopmesh-work", "hopmesh-work-runner", "xtask"] },
 }

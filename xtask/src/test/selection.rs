@@ -35,21 +35,12 @@ const GROUPS: [(&str, Group); 11] = [
 /// The groups that run if none is named: all tests of the VPN.
 const VPN: [Group; 3] = [Group::Unit, Group::Sim, Group::Netns];
 
-/// Leaves out the slow lints and the slow tests of add-ons, if they have passed with the present
-/// sources.
-const IF_CHANGED: &str = "--if-changed";
-
 /// The checks that the user has asked for.
 pub(super) struct Selection<'a> {
     /// Whether the user has named no group.
     pub(super) is_default: bool,
-    /// Whether the user has given [`IF_CHANGED`].
-    pub(super) skips_unchanged: bool,
     pub(super) groups: Vec<Group>,
     pub(super) add_ons: Vec<&'static AddOn>,
-    /// Add-ons of which only the unit tests run, because the others have passed with the present
-    /// sources.
-    pub(super) unchanged: Vec<&'static AddOn>,
     /// Arguments for nextest, such as parts of test names.
     pub(super) filters: &'a [String],
 }
@@ -60,14 +51,11 @@ impl<'a> Selection<'a> {
     /// # Errors
     /// If a name is unknown.
     pub(super) fn parse(names: &[String], filters: &'a [String]) -> Result<Self, Failure> {
-        let (options, names): (Vec<_>, Vec<_>) = names.iter().partition(|word| *word == IF_CHANGED);
         let is_default = names.is_empty();
         let mut selection = Self {
             is_default,
-            skips_unchanged: !options.is_empty(),
             groups: vec![],
             add_ons: vec![],
-            unchanged: vec![],
             filters,
         };
 
@@ -89,12 +77,6 @@ impl<'a> Selection<'a> {
                     known.join(", ")
                 )));
             }
-        }
-        if selection.skips_unchanged {
-            (selection.add_ons, selection.unchanged) = selection
-                .add_ons
-                .iter()
-                .partition(|add_on| !add_on.fingerprint().is_some_and(|it| it.has_passed()));
         }
         Ok(selection)
     }
@@ -119,7 +101,6 @@ impl<'a> Selection<'a> {
 
     pub(super) fn needs_nextest(&self) -> bool {
         self.needs_root()
-            || !self.unchanged.is_empty()
             || self.has(Group::Unit)
             || self.has(Group::Sim)
             || self.has(Group::LongSim)
@@ -131,9 +112,6 @@ impl<'a> Selection<'a> {
     /// nothing.
     pub(super) fn filter(&self, kind: Group) -> Option<String> {
         let mut owners: Vec<String> = self.add_ons.iter().map(|add_on| add_on.filter()).collect();
-        if kind == Group::Unit {
-            owners.extend(self.unchanged.iter().map(|add_on| add_on.filter()));
-        }
         if self.has(kind) {
             owners.push(add_on::vpn_filter());
         }
@@ -165,31 +143,12 @@ mod tests {
     }
 
     #[test]
-    fn an_option_is_not_the_name_of_a_group() {
-        assert!(parse(IF_CHANGED).unwrap().is_default);
-        assert!(!parse("netns --if-changed").unwrap().is_default);
-    }
-
-    #[test]
     fn an_add_on_selects_its_tests_of_every_kind() {
         let selection = parse("hub").unwrap();
         for kind in VPN {
             assert_eq!(selection.filter(kind), Some(add_on::ALL[0].filter()));
         }
         assert_eq!(parse("lint").unwrap().filter(Group::Unit), None);
-    }
-
-    #[test]
-    fn an_unchanged_add_on_keeps_only_its_unit_tests() {
-        let selection = Selection {
-            unchanged: vec![&add_on::ALL[0]],
-            ..parse("lint").unwrap()
-        };
-        assert_eq!(selection.filter(Group::Unit), Some(add_on::ALL[0].filter()));
-        assert_eq!(
-            [Group::Sim, Group::Netns].map(|kind| selection.filter(kind)),
-            [None, None]
-        );
     }
 
     #[test]

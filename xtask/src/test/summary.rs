@@ -46,11 +46,6 @@ impl Summary {
         self.passed + self.failed == 0
     }
 
-    /// Whether nothing has failed so far.
-    pub(super) fn is_success(&self) -> bool {
-        self.failed == 0
-    }
-
     /// Adds the results of other steps.
     pub(super) fn merge(&mut self, other: Self) {
         self.passed += other.passed;
@@ -66,7 +61,7 @@ impl Summary {
         println!();
         self.notes.iter().for_each(|note| println!("{note}"));
         println!("{} passed, {} failed", self.passed, self.failed);
-        if self.is_success() {
+        if self.failed == 0 {
             Ok(())
         } else {
             Err(Failure::Reported)
