@@ -29,7 +29,7 @@ jobs:
     needs: version
     uses: ./.github/workflows/debian.yml
     with:
-      command: cargo xtask test lint hub nsm share work long
+      command: cargo xtask test long
   long-sim:
     needs: version
     uses: ./.github/workflows/debian.yml

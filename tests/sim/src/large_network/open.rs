@@ -1,8 +1,9 @@
 //! A large open network whose public members come and go.
 //!
 //! Real: each admin's [`Places`] and share, each member's [`Supernodes`], and HyParView and
-//! Plumtree between listed members. Modelled: enrolments and the sessions of unlisted members, which
-//! take no time and cost the bytes in [`COSTS`]. Members act once a minute, and leave without notice.
+//! Plumtree between listed members. Modelled: enrolments and the sessions of unlisted members,
+//! which take no time and cost the bytes in [`COSTS`]. Members act once a minute, and leave without
+//! notice.
 
 use super::{LargeNetwork, LinkConditions, id, number};
 use crate::Random;
