@@ -1,5 +1,5 @@
 //! A complete Debian system that boots on a machine's network: systemd-nspawn with a tree that
-//! debootstrap has created.
+//! mmdebstrap has created.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};

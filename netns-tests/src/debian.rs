@@ -9,13 +9,12 @@ use crate::cache::{once, run};
 
 /// Packages in the tree, in addition to a minimal Debian.
 const PACKAGES: &str = "ca-certificates,curl,dbus,dnsmasq,iproute2,libnss-resolve,libnss-systemd,libpam-systemd,nftables,nginx-light,polkitd,systemd,systemd-resolved,systemd-sysv";
+/// Without a mirror, mmdebstrap would add the suites of updates, whose lists every layer loads.
+const MIRROR: &str = "http://deb.debian.org/debian";
 /// Services of these packages that are disabled. Tests start them if they need them.
 const OFF: [&str; 2] = ["dnsmasq", "nginx"];
-/// Prepares the tree `$0` for its many copies. With the mirror's lists, each run of apt would take
-/// seconds.
-const FINISH: &str = r#"cd "$0"
-rm -f etc/systemd/system/timers.target.wants/* var/cache/apt/archives/*.deb
-rm -rf var/lib/apt/lists/*"#;
+/// Removes the timers from the tree `$0`.
+const FINISH: &str = r#"rm -f "$0"/etc/systemd/system/timers.target.wants/*"#;
 const DESKTOP: &str = include_str!("desktop.sh");
 /// Runs the script `$2` with the argument `$3` on an overlay of the tree `$1`, and saves its
 /// changes as the layer `$0`.
@@ -41,9 +40,10 @@ chroot "$0" sh -ec "$1""#;
 pub fn debian() -> PathBuf {
     let tree = once("debian", &recipe(), |tree| {
         let include = format!("--include={PACKAGES}");
-        run(Command::new("debootstrap")
+        run(Command::new("mmdebstrap")
             .args(["--variant=minbase", &include, release()])
-            .arg(tree))?;
+            .arg(tree)
+            .arg(MIRROR))?;
         // nspawn makes the device accessible to root only, but Debian's default mode permits all
         // users.
         fs::write(

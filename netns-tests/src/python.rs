@@ -34,7 +34,7 @@ impl Python {
                 .args(["-m", "venv"])
                 .arg(folder))?;
             run(Command::new(folder.join("bin/pip"))
-                .arg("install")
+                .args(["install", "--no-compile"])
                 .args(packages.split(' ')))
         })?;
         Ok(environment.join("bin/python"))

@@ -57,8 +57,6 @@ pub(crate) const LAB: Packages = Packages {
         "curl",
         // Contains only the program. The package `dbus` would also start it as a service.
         "dbus-daemon",
-        // Creates the Debian system that `tests/packages/machines.rs` boots.
-        "debootstrap",
         // Contains only the program. The package `dnsmasq` would also start it as a service.
         "dnsmasq-base",
         // Contains the library that gives a daemon a separate clock.
@@ -76,6 +74,8 @@ pub(crate) const LAB: Packages = Packages {
         "libnss3-tools",
         // Contains only the program. The package `miniupnpd` would also start it as a service.
         "miniupnpd-nftables",
+        // Creates the Debian system that `tests/packages/machines.rs` boots.
+        "mmdebstrap",
         // The test of mixed networks covers the whole product, including the hub.
         "mosquitto-clients",
         // Builds a program with the resolver of musl.
