@@ -584,6 +584,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-wire",
         ],
     ),
+    above("hopmesh-sample", "tests/sample", &[]),
     above(
         "hopmesh-hostile",
         "netns-tests/hostile",
@@ -652,6 +653,9 @@ const PROGRAMS_ONLY: [&str; 9] = [
     "tracing-subscriber",
 ];
 
+/// The tests of every crate may use this one.
+const FOR_ALL_TESTS: &str = "hopmesh-sample";
+
 fn wrong_arrows(graph: &Graph) -> Vec<String> {
     let mut wrong = Vec::new();
     for (_, package) in graph.members() {
@@ -662,7 +666,9 @@ fn wrong_arrows(graph: &Graph) -> Vec<String> {
             ));
             continue;
         };
-        for to in package.dependencies.union(&package.dev_dependencies) {
+        let of_tests = package.dev_dependencies.iter();
+        let of_tests = of_tests.filter(|to| graph.name(to) != FOR_ALL_TESTS);
+        for to in package.dependencies.iter().chain(of_tests) {
             let to = graph.name(to);
             if graph
                 .0

@@ -1,5 +1,7 @@
 //! Checks that each claim about security names a test, and that the test exists.
 
+use std::collections::BTreeSet;
+
 use crate::{assert_none, root, sources_below, text};
 
 /// The problems with the claims of a page. `code` is the source code that must contain the tests.
@@ -7,6 +9,9 @@ fn wrong_claims(page: &str, code: &str) -> Vec<String> {
     let claims = page
         .lines()
         .filter(|line| line.starts_with("| ") && !line.starts_with("| protected |"));
+    let functions: BTreeSet<&str> = (code.split("fn ").skip(1))
+        .filter_map(|rest| Some(rest.split_once('(')?.0))
+        .collect();
     let mut wrong = Vec::new();
     for claim in claims {
         let cells: Vec<&str> = claim.trim_matches('|').split('|').collect();
@@ -20,7 +25,7 @@ fn wrong_claims(page: &str, code: &str) -> Vec<String> {
         if cells.len() != 3 || tests.is_empty() {
             wrong.push(format!("no test shows this: {claim}"));
         }
-        let is_missing = |test: &&&str| !code.contains(&format!("fn {test}("));
+        let is_missing = |test: &&&str| !functions.contains(**test);
         wrong.extend(
             tests
                 .iter()

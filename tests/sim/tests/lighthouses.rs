@@ -1,6 +1,7 @@
 //! Networks that are just large enough for lighthouses. Most members are off.
 
 mod election;
+mod settled;
 
 use node::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
 use node::{ExitParams, HopParams, InviteRequest, Node};
@@ -14,6 +15,8 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
+/// The least one-way delay between two machines.
+const DELAY: Duration = Duration::from_millis(20);
 /// After this time, the best members have displaced the first lighthouses.
 const DISPLACEMENT_TIME: Duration = Duration::from_secs(30 * 60);
 
@@ -51,7 +54,7 @@ fn network_behind(seed: u64, router: Kind, prepare: impl Fn(&mut World, usize)) 
     plan[FIRST_JOINER] = (router, 1);
     world.homes(&plan);
     world.network.conditions = Conditions {
-        delay: SECOND / 50,
+        delay: DELAY,
         jitter: SECOND / 100,
         loss: 0,
         duplication: 0,
@@ -409,60 +412,4 @@ fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
     for leaf in confined {
         assert!(arrives(&mut world, caller, leaf, 3 * SECOND), "to {leaf}");
     }
-}
-
-#[test]
-fn only_one_lighthouse_forwards_a_link_state() {
-    let mut world = network(13);
-    run(&mut world, DISPLACEMENT_TIME);
-    let lighthouses = lighthouses(&world);
-
-    let mut forwarded = vec![];
-    for leaf in leaves(&world) {
-        let before = datagrams(&world, &lighthouses, "record");
-        set_hop(&mut world, leaf, false);
-        run(&mut world, 3 * SECOND);
-        forwarded.push(datagrams(&world, &lighthouses, "record") - before);
-    }
-
-    // Other records travel in some of these periods.
-    forwarded.sort_unstable();
-    let median = forwarded[forwarded.len() / 2];
-    assert!(median < 2 * LIGHTHOUSES as u64, "{forwarded:?}");
-}
-
-#[test]
-fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost() {
-    let mut world = network(16);
-    run(&mut world, DISPLACEMENT_TIME);
-    let lighthouses = lighthouses(&world);
-
-    for leaf in leaves(&world) {
-        let id = world.machines()[leaf].id();
-        let blocked = lighthouses.iter().map(|lighthouse| (leaf, *lighthouse));
-        world.network.blocked.extend(blocked);
-        set_hop(&mut world, leaf, false);
-        run(&mut world, SECOND / 2);
-        world.network.blocked.clear();
-        run(&mut world, 8 * SECOND);
-
-        for lighthouse in &lighthouses {
-            let nodes = node(&world, *lighthouse).peering().mesh().nodes;
-            let has_arrived = nodes.iter().any(|it| it.node == id && !it.is_hop);
-            assert!(has_arrived, "from {leaf} at {lighthouse}");
-        }
-    }
-}
-
-#[test]
-fn lighthouses_rarely_propose_to_end_the_sessions_that_their_leaves_need() {
-    let mut world = network(14);
-    run(&mut world, DISPLACEMENT_TIME);
-    let lighthouses = lighthouses(&world);
-    let sessions = (ANCHORS_TARGET * leaves(&world).len()) as u64;
-
-    let before = datagrams(&world, &lighthouses, "rest");
-    run(&mut world, 20 * MINUTE);
-    let proposals = datagrams(&world, &lighthouses, "rest") - before;
-    assert!(proposals < 5 * sessions, "{proposals} in {sessions}");
 }

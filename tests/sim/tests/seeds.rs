@@ -7,9 +7,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Number of seeds for networks in a normal run. `cargo xtask test seeds` runs more of both kinds.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 20;
 /// Number of seeds for histories of names in a normal run.
-const HISTORIES: u64 = 40;
+const HISTORIES: u64 = 8;
 /// Number of threads that run them.
 const THREADS: usize = 2;
 

@@ -1,6 +1,7 @@
 //! Tests that secrets are masked in every encoding, and that the data that a report needs is kept.
 
 use data_encoding::{BASE32_NOPAD, BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
+use sample::sample;
 use wire::SplitMix64;
 
 use super::*;
@@ -31,7 +32,7 @@ const AROUND: [&str; 10] = [
 #[test]
 fn secrets_are_always_masked() {
     let mut numbers = SplitMix64::new(1);
-    for _ in 0..500 {
+    for _ in sample(0..500) {
         let key: [u8; 32] = bytes(&mut numbers);
         let half: [u8; 16] = bytes(&mut numbers);
         let mut spelt = vec![format!(
@@ -65,7 +66,7 @@ fn secrets_are_always_masked() {
 fn public_addresses_are_masked_and_private_ones_are_not() {
     let mut numbers = SplitMix64::new(2);
     let redactor = redactor();
-    for _ in 0..500 {
+    for _ in sample(0..500) {
         let v4 = Ipv4Addr::from([
             203,
             bytes::<1>(&mut numbers)[0],

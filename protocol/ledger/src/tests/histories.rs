@@ -2,6 +2,7 @@
 //! with wrong clocks, partitions and restored backups. Attacks follow at the end.
 
 use crate::RemovedGuest;
+use sample::sample;
 use wire::{Commitment, GuestKey, SplitMix64};
 
 use super::*;
@@ -13,7 +14,7 @@ const PLACES: [&str; 4] = ["web", "db", "mail", "b"];
 
 #[test]
 fn random_histories_keep_the_invariants() {
-    (0..300).for_each(check);
+    sample(0..300).for_each(check);
 }
 
 pub(super) fn check(seed: u64) {

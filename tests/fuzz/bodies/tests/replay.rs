@@ -6,6 +6,7 @@
 
 use fuzz_bodies::corpus::corpus;
 use fuzz_bodies::{Body, TARGETS, body};
+use sample::sample;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use wire::SplitMix64;
@@ -89,19 +90,18 @@ fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
             let what = format!("{target}/{name}");
             let bytes = std::fs::read(fuzz().join("corpus").join(target).join(&name)).unwrap();
             run(body, &what, &bytes);
-            for length in 0..bytes.len() {
+            for length in sample(0..bytes.len()) {
                 run(body, &format!("{what} cut to {length}"), &bytes[..length]);
             }
-            for at in 0..bytes.len() {
-                for flip in [0x01, 0x80, 0xff] {
-                    let mut damaged = bytes.clone();
-                    damaged[at] ^= flip;
-                    run(
-                        body,
-                        &format!("{what} with byte {at} flipped by {flip:#x}"),
-                        &damaged,
-                    );
-                }
+            let flips = (0..bytes.len()).flat_map(|at| [0x01, 0x80, 0xff].map(|flip| (at, flip)));
+            for (at, flip) in sample(flips) {
+                let mut damaged = bytes.clone();
+                damaged[at] ^= flip;
+                run(
+                    body,
+                    &format!("{what} with byte {at} flipped by {flip:#x}"),
+                    &damaged,
+                );
             }
             run(
                 body,

@@ -7,6 +7,7 @@ use nat::{Remote, SocketId};
 use node::DropReason;
 use overlay::fixture;
 use overlay::limits::{IDLE_REKEY_AFTER, REJECT_AFTER, REKEY_AFTER, RESPONDER_REKEY_DELAY};
+use sample::sample;
 use std::time::Duration;
 use wire::offload::Offload;
 
@@ -130,7 +131,7 @@ fn a_rekey_after_simultaneous_initiations_loses_no_packet() {
 
 #[test]
 fn crossing_handshakes_lose_no_packet_under_random_latency() {
-    for seed in 0..100 {
+    for seed in sample(0..100) {
         let mut lab = Lab::with(&["b", "c"]);
         let mut random = wire::SplitMix64::new(seed);
         lab.restart(1);

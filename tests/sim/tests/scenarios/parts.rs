@@ -2,6 +2,7 @@
 
 use super::SECOND;
 use node::{HealthCheck, NameStatus, PublishedService, Sharing, Zone};
+use sample::sample;
 use sim::{World, any_member};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -137,7 +138,7 @@ fn everybody_finds_every_name_though_nobody_holds_all() {
     let mut world = crowded(11);
     check_held(&world);
     let names = names_of(0..MACHINES);
-    for machine in 0..MACHINES {
+    for machine in sample(0..MACHINES) {
         let told = ask(&mut world, machine, &names);
         for of in 0..MACHINES {
             assert!(

@@ -3,6 +3,7 @@
 use super::SECOND;
 use super::homes::settle_in;
 use node::PathView;
+use sample::sample;
 use sim::nat::Kind;
 use sim::{Family, World};
 use std::time::Duration;
@@ -50,7 +51,7 @@ fn ordinary_nats_are_relayed_for_only_a_few_round_trips() {
 #[test]
 fn two_nats_with_port_blocks_meet_however_their_survey_began() {
     let mut failures = vec![];
-    for seed in 0..6 {
+    for seed in sample(0..6) {
         for (public, idle_s) in [(1, 0), (1, 900), (2, 0), (3, 0), (3, 900)] {
             let (mut world, pair @ [a, b]) = just_joined(seed, public, Kind::SymBlock512);
             world.run_for(SECOND * (idle_s + 1)).unwrap();

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use node::PathView;
+use sample::sample;
 use sim::nat::Kind;
 use sim::{Home, World};
 
@@ -118,7 +119,7 @@ fn traffic_continues_when_a_machine_wakes() {
 
 #[test]
 fn traffic_continues_when_a_router_reboots_or_moves() {
-    for seed in 0..SEEDS {
+    for seed in sample(0..SEEDS) {
         for (moves, is_peer_public) in [(false, false), (false, true), (true, false), (true, true)]
         {
             let Scene {
@@ -154,7 +155,7 @@ fn traffic_continues_when_a_router_reboots_or_moves() {
 
 #[test]
 fn traffic_continues_when_a_public_machine_gets_another_address() {
-    for seed in 0..SEEDS {
+    for seed in sample(0..SEEDS) {
         let Scene {
             mut world,
             machine,
@@ -173,7 +174,7 @@ fn traffic_continues_when_a_public_machine_gets_another_address() {
 
 #[test]
 fn traffic_continues_when_a_machine_moves_to_another_home() {
-    for seed in 0..SEEDS {
+    for seed in sample(0..SEEDS) {
         let kinds = [
             (Kind::Open, 1),
             (Kind::PortRestricted, 1),
@@ -200,7 +201,7 @@ fn traffic_continues_when_a_hop_fails() {
         |world, hop, _| isolate(world, hop),
         |world, hop, end| world.network.blocked.extend([(hop, end), (end, hop)]),
     ];
-    for seed in 0..SEEDS {
+    for seed in sample(0..SEEDS) {
         for (number, fail) in failures.into_iter().enumerate() {
             let (mut world, homes) = settle(
                 seed,
@@ -224,7 +225,7 @@ fn traffic_continues_when_a_hop_fails() {
 /// and once with traffic to it. `outage` gets the machine, and the sender and the receiver of that
 /// traffic.
 fn after_each_outage(outage: fn(&mut World, usize, [usize; 2])) {
-    for seed in 0..SEEDS {
+    for seed in sample(0..SEEDS) {
         let Scene {
             mut world,
             machine,

@@ -2,6 +2,7 @@
 
 use super::*;
 use node::{NameStatus, PublishedService, Sharing};
+use sample::sample;
 use sim::names::{self, all_agree, numbered, picture};
 use sim::{Random, Violation};
 use wire::{Name, NodeId};
@@ -250,10 +251,10 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
 
 #[test]
 fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
-    let outcomes = (0..ROUNDS)
+    let outcomes = sample(0..ROUNDS)
         .map(|seed| claim_apart(seed).map_err(|violation| format!("seed {seed}: {violation}")));
     let took = outcomes.collect::<Result<Vec<Duration>, String>>().unwrap();
-    assert_eq!(took.len(), ROUNDS as usize);
+    assert_eq!(took.len(), sample(0..ROUNDS).count());
 }
 
 /// The oldest member claims another node's name, with or without a partition, and with or without a
@@ -316,7 +317,7 @@ fn attempt_takeover(seed: u64) -> Result<(), Violation> {
 
 #[test]
 fn nobody_takes_over_a_name_that_an_admin_has_attested() {
-    for seed in 0..TAKEOVER_ROUNDS {
+    for seed in sample(0..TAKEOVER_ROUNDS) {
         attempt_takeover(seed)
             .map_err(|violation| format!("seed {seed}: {violation}"))
             .unwrap();

@@ -299,12 +299,15 @@ fn eighty_live_members_connect_by_name_under_churn() {
 fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
     /// The headers of Ethernet, IPv4 and UDP, in bytes.
     const HEADERS: u64 = 42;
-    let mut world = Company::without_nats(80, 63).world;
+    let Company {
+        mut world, members, ..
+    } = Company::without_nats(80, 63);
     let sent = |world: &World| -> u64 {
         let activities = world.machines().iter().map(|it| &it.activity);
         activities.map(|it| it.bytes + HEADERS * it.datagrams).sum()
     };
     world.run_for(REBALANCING_TIME).unwrap();
+    senior_members_are_lighthouses_and_leaves_use_the_nearest(&world, members);
 
     // Nodes that started together must not do their rare work in the same minutes.
     let period = 3 * MINUTE;
@@ -316,12 +319,7 @@ fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
     }
 }
 
-#[test]
-fn senior_members_become_lighthouses_and_leaves_move_to_the_nearest() {
-    let Company {
-        mut world, members, ..
-    } = Company::without_nats(80, 63);
-    world.run_for(REBALANCING_TIME).unwrap();
+fn senior_members_are_lighthouses_and_leaves_use_the_nearest(world: &World, members: Vec<usize>) {
     let node = |machine: usize| world.machines()[machine].node().unwrap();
     let mut lighthouses = Vec::from_iter(node(FOUNDER).directory().lighthouses());
 

@@ -12,6 +12,7 @@ use hub_engine::{Action, Engine, Grants, NodeId};
 use hub_sim::{Mesh, node};
 use hub_switch::Switch;
 use program::Program;
+use sample::sample;
 
 /// The registered names with their hubs.
 const NAMES: [(&str, usize); 5] = [("ana", 0), ("amy", 0), ("bob", 1), ("ben", 1), ("cat", 2)];
@@ -19,7 +20,7 @@ const STEP_MS: u64 = 5;
 
 #[test]
 fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
-    for seed in 0..40 {
+    for seed in sample(0..40) {
         let mut world = World::new(seed);
         world.mesh.delay = Duration::from_millis([1, 30, 300][seed as usize % 3]);
         world.mesh.disk_delay = Duration::from_millis([0, 10, 60, 300][seed as usize / 10]);

@@ -3,12 +3,13 @@
 use hub_broker::TopicSummary;
 use hub_engine::{Action, Grants};
 use hub_sim::UNIX;
+use sample::sample;
 
 use super::client::{Client, NOTHING, SECOND, counter, fetch, mesh, packet, text};
 
 #[test]
 fn retained_messages_converge_after_partitions_and_restarts() {
-    for seed in 0..200 {
+    for seed in sample(0..200) {
         let mesh = &mut mesh(4, seed);
         let watcher = Client::clean(mesh, 0).subscribe(mesh, "t");
         let mut last = String::new();

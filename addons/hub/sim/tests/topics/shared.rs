@@ -1,5 +1,6 @@
 //! Shared subscriptions.
 
+use sample::sample;
 use std::collections::BTreeSet;
 
 use super::client::{Client, Mesh, NOTHING, SECOND, counter, mesh, numbers};
@@ -78,7 +79,7 @@ fn a_persistent_member_holds_messages_for_the_next_member_that_connects() {
 
 #[test]
 fn no_job_is_lost_while_members_and_their_hubs_fail() {
-    for seed in 0..100 {
+    for seed in sample(0..100) {
         let mesh = &mut mesh(4, seed);
         let join = |mesh: &mut Mesh, hub| {
             Client::connect(mesh, hub, "uid:0", ["", "w"][hub % 2]).request(mesh, GROUP)

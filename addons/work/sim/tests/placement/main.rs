@@ -4,7 +4,7 @@
 mod changes;
 mod faults;
 mod jobs;
-mod large;
+mod long;
 mod rollouts;
 
 use work_placement::Spec;

@@ -22,6 +22,7 @@ struct Trial {
 }
 
 #[test]
+#[ignore = "slow: `cargo xtask test long-sim` runs it"]
 fn a_hundred_machines_keep_two_hundred_workloads_running() {
     let mut world = World::new(MACHINES, 23);
     let workloads = Vec::from_iter((0..200).map(|index| {
