@@ -24,12 +24,12 @@ jobs:
     needs: version
     uses: ./.github/workflows/debian.yml
     with:
-      command: .ci/run
+      command: HOPMESH_ALL_REPETITIONS=1 .ci/run
   long:
     needs: version
     uses: ./.github/workflows/debian.yml
     with:
-      command: cargo xtask test long
+      command: cargo xtask test doc long
   long-sim:
     needs: version
     uses: ./.github/workflows/debian.yml

@@ -10,10 +10,14 @@ permissions:
   contents: read
 
 jobs:
+  all-repetitions:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: HOPMESH_ALL_REPETITIONS=1 .ci/run
   long:
     uses: ./.github/workflows/debian.yml
     with:
-      command: cargo xtask test long
+      command: cargo xtask test doc long
   long-sim:
     uses: ./.github/workflows/debian.yml
     with:

@@ -25,7 +25,8 @@ Usage: cargo xtask COMMAND
   test               installs the programs that the VPN's tests need, then runs these tests
   test GROUP...      unit, sim, netns: one kind of them; `test netns -- roaming` selects by name;
                      hub, nsm, share, work: the tests of an add-on;
-                     lint: formatting, licences, linters, types, documentation and links;
+                     lint: formatting, licences, linters, types, the book and links;
+                     doc: rustdoc of all crates, for releases;
                      quick: compiles everything, and tests the packages that you have changed;
                      mixed: networks with the programs of the oldest supported version;
                      long: the slow tests of real programs, for releases;

@@ -5,7 +5,7 @@
 //!    schedules them.
 //! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute,
 //!    so load cannot fail them.
-//! 4. Runs `mixed`, `long`, `long-sim`, `seeds`, `platforms` and `soak` on request.
+//! 4. Runs `doc`, `mixed`, `long`, `long-sim`, `seeds`, `platforms` and `soak` on request.
 //!
 //! All steps run even if one fails. The last line of the output is the number of passed and failed
 //! tests.
@@ -18,6 +18,7 @@ mod oldest;
 mod platforms;
 mod portable;
 mod quick;
+mod scripts;
 mod selection;
 mod summary;
 
@@ -66,6 +67,11 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
         quick::tests()?
             .into_iter()
             .for_each(|test| summary.cargo_test("quick", test));
+    }
+    if selection.has(Group::Doc) {
+        let mut doc = workspace("doc", ["--no-deps"]);
+        doc.env("RUSTDOCFLAGS", "--deny warnings");
+        summary.check("doc", doc);
     }
     match prepare(&selection, root) {
         Ok(Some(nextest)) => run_tests(&selection, &nextest, root, &mut summary),
@@ -124,6 +130,7 @@ fn install(selection: &Selection<'_>, root: Option<Privilege>) -> Result<(), Fai
         tools::DENY.provide()?;
         tools::MDBOOK.provide()?;
         tools::LYCHEE.provide()?;
+        scripts::TOOLS.iter().try_for_each(tools::Tool::provide)?;
     }
     Ok(())
 }

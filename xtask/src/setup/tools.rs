@@ -39,6 +39,42 @@ pub(crate) const LYCHEE: Tool = Tool {
     is_suitable: |version| version.starts_with(&[0, 23]),
     source: Source::Crate { version: "0.23.0" },
 };
+/// Lints Python.
+pub(crate) const RUFF: Tool = Tool {
+    name: "ruff",
+    version_arguments: &["--version"],
+    is_suitable: |version| version.starts_with(&[0, 17]),
+    source: Source::Python {
+        requirement: "ruff==0.17.9",
+    },
+};
+/// Checks the types of Python.
+pub(crate) const MYPY: Tool = Tool {
+    name: "mypy",
+    version_arguments: &["--version"],
+    is_suitable: |version| version.starts_with(&[2, 5]),
+    source: Source::Python {
+        requirement: "mypy==2.5.0",
+    },
+};
+/// Lints JavaScript.
+pub(crate) const OXLINT: Tool = Tool {
+    name: "oxlint",
+    version_arguments: &["--version"],
+    is_suitable: |version| version.starts_with(&[1, 101]),
+    source: Source::Npm {
+        package: "oxlint@1.101.0",
+    },
+};
+/// Checks the types of JavaScript.
+pub(crate) const TSC: Tool = Tool {
+    name: "tsc",
+    version_arguments: &["--version"],
+    is_suitable: |version| version.starts_with(&[7, 1]),
+    source: Source::Npm {
+        package: "typescript@7.1.2",
+    },
+};
 /// Runs the tests in a browser, and the JavaScript clients of the hub.
 pub(crate) const NODE: Tool = Tool {
     name: "node",
@@ -130,6 +166,8 @@ pub(crate) enum Source {
     },
     /// A package of PyPI, in a virtual environment.
     Python { requirement: &'static str },
+    /// A package of npm. It needs [`NODE`].
+    Npm { package: &'static str },
     /// The package of the same name in [`RELEASE`].
     Debian,
     /// An interpreter of conda-forge, with the libraries that it depends on.
@@ -156,6 +194,7 @@ impl Tool {
             }
             Source::Conda { package, version } => from_conda(name, package, version),
             Source::Python { requirement } => from_pypi(name, requirement),
+            Source::Npm { package } => from_npm(name, package),
             Source::Debian => unpack(name, RELEASE, &["download", name])
                 .and_then(|tree| link(name, &tree.join("usr/bin").join(name))),
             Source::Runtime { package, programs } => runtime_from_conda(name, package, programs),
@@ -275,6 +314,14 @@ fn from_pypi(name: &str, requirement: &str) -> Result<(), Failure> {
         .arg(&environment))?;
     run(Command::new(environment.join("bin/pip")).args(["install", "--quiet", requirement]))?;
     link(name, &environment.join("bin").join(name))
+}
+
+fn from_npm(name: &str, package: &str) -> Result<(), Failure> {
+    let prefix = folder().join(name);
+    let mut install = command("npm");
+    install.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    run(install.arg("--prefix").arg(&prefix).arg(package))?;
+    link(name, &prefix.join("node_modules/.bin").join(name))
 }
 
 fn from_crates_io(name: &str, version: &str) -> Result<(), Failure> {

@@ -1,9 +1,8 @@
-//! The group `lint`: formatting, documents, licences, clippy and rustdoc.
+//! The group `lint`: formatting, documents, licences, scripts and clippy.
 
-use super::documents;
-use super::portable;
 use super::selection::{Group, Selection};
 use super::summary::Summary;
+use super::{documents, portable, scripts};
 use crate::process::{cargo, when_idle, workspace};
 use crate::setup::tools;
 
@@ -17,7 +16,8 @@ pub(super) fn run(selection: &Selection<'_>) -> Summary {
     summary.check("fmt", when_idle(&cargo(["fmt", "--all", "--check"])));
     documents::check(&mut summary);
     check_dependencies(&mut summary);
-    check_code(&mut summary);
+    scripts::check(&mut summary);
+    clippy(&mut summary);
     summary
 }
 
@@ -36,16 +36,11 @@ fn check_dependencies(summary: &mut Summary) {
     summary.check("deny", when_idle(&deny));
 }
 
-/// Runs clippy and rustdoc.
-fn check_code(summary: &mut Summary) {
+fn clippy(summary: &mut Summary) {
     let clippy = workspace("clippy", ["--all-targets", "--", "--deny", "warnings"]);
     summary.check("clippy", when_idle(&clippy));
 
     let mut clippy = portable::command("clippy");
     clippy.args(["--", "--deny", "warnings"]);
     summary.check("clippy portable", when_idle(&clippy));
-
-    let mut doc = workspace("doc", ["--no-deps"]);
-    doc.env("RUSTDOCFLAGS", "--deny warnings");
-    summary.check("doc", when_idle(&doc));
 }

@@ -7,6 +7,7 @@ use crate::process::Failure;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Group {
     Lint,
+    Doc,
     Unit,
     Sim,
     Netns,
@@ -19,8 +20,9 @@ pub(super) enum Group {
     Quick,
 }
 
-const GROUPS: [(&str, Group); 11] = [
+const GROUPS: [(&str, Group); 12] = [
     ("lint", Group::Lint),
+    ("doc", Group::Doc),
     ("unit", Group::Unit),
     ("sim", Group::Sim),
     ("netns", Group::Netns),

@@ -1,4 +1,5 @@
 // Exits to the internet: the one that this machine uses, and its own offer.
+// @ts-check
 
 import { html } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
@@ -8,18 +9,39 @@ import { Badges, Card, MachineLink, Notice, State } from "../ui/elements.js";
 import { Field } from "../ui/form.js";
 import { actionColumn, Table } from "../ui/table.js";
 
+/**
+ * @typedef {object} Exit
+ * @property {string} id
+ * @property {string} node
+ * @property {string} state
+ * @property {string} [problem]
+ * @property {boolean} ipv4
+ * @property {boolean} ipv6
+ * @property {boolean} is_selected
+ * @property {boolean} is_standby
+ * @property {boolean} is_in_use
+ * @property {string[]} only
+ * @property {string[]} except
+ */
+/** @typedef {{ exits: Exit[], is_exit: boolean, needs_approval: boolean, allow_lan: boolean, is_automatic: boolean }} ExitList */
+/** @typedef {{ node: { id: string, name: string }, is_userspace: boolean, allow_lan: boolean }} Status */
+
 const NEEDS_APPROVAL = "Nobody can use this machine as an exit until an admin approves it.";
 
+/** @param {ExitList & { canOffer: boolean }} props */
 export function Exits({ canOffer, ...listed }) {
   const { exits, is_exit, needs_approval } = listed;
   const { status, canAdminister, offline } = useNetwork();
   const own = status.node.name;
+  /** @param {Pick<Exit, "id" | "node">} exit */
   const approval = (exit) =>
     canAdminister && html`<button class="primary" onClick=${() => approve(exit)}>Approve</button>`;
+  /** @param {Exit} exit */
   const buttons = (exit) => html`
     ${exit.state === "not-approved" && approval(exit)}
     ${exit.is_selected && html`<button onClick=${stopUsingExit}>Stop using</button>`}
     ${!exit.is_selected && stateOf(exit, offline).tone !== "bad" && html`<button onClick=${() => selectExit(exit, status)}>Use</button>`}`;
+  /** @type {{ title?: string, cell: (exit: Exit) => unknown }[]} */
   const columns = [
     { title: "Exit", cell: (it) => html`<${MachineLink} name=${it.node} />` },
     {
@@ -35,11 +57,15 @@ export function Exits({ canOffer, ...listed }) {
   return html`
     <${Card} title="Exits" lead=${describeChoice(listed, status)} actions=${canOffer && offer}>
       ${needs_approval && html`<${Notice} tone="warning" text=${NEEDS_APPROVAL}>${approval({ id: status.node.id, node: own })}<//>`}
-      <${Table} columns=${columns} rows=${exits} id=${({ id }) => id} empty="No other machine is an exit." />
+      <${Table} columns=${columns} rows=${exits} id=${(/** @type {Exit} */ { id }) => id} empty="No other machine is an exit." />
     <//>`;
 }
 
 // Example: `laptop sends its traffic for example.org to office.`
+/**
+ * @param {ExitList} list
+ * @param {Status} status
+ */
 function describeChoice({ exits, allow_lan, is_automatic }, { node, is_userspace }) {
   const sender = is_userspace ? `The proxy of ${node.name}` : node.name;
   const selected = exits.find((exit) => exit.is_selected);
@@ -54,6 +80,10 @@ function describeChoice({ exits, allow_lan, is_automatic }, { node, is_userspace
   return sentences.filter(Boolean).join(" ");
 }
 
+/**
+ * @param {Exit} exit
+ * @param {Set<string>} offline
+ */
 function stateOf({ id, state, problem, is_selected, is_standby, is_in_use }, offline) {
   const role = (is_selected && ", selected") || (is_standby && ", standby") || "";
   if (problem) return { tone: "bad", text: `Cannot be used${role}`, detail: problem };
@@ -65,6 +95,7 @@ function stateOf({ id, state, problem, is_selected, is_standby, is_in_use }, off
   return { text: `Reachable${role}`, detail };
 }
 
+/** @param {Pick<Exit, "id" | "node">} exit */
 function approve({ id, node }) {
   ask({
     title: `Approve ${node} as an exit?`,
@@ -75,6 +106,10 @@ function approve({ id, node }) {
   });
 }
 
+/**
+ * @param {Exit} exit
+ * @param {Status} status
+ */
 function selectExit({ id, node }, status) {
   const traffic = status.is_userspace
     ? "The internet traffic of the proxy"
@@ -102,6 +137,7 @@ function stopUsingExit() {
   });
 }
 
+/** @param {string} own */
 function offerExit(own) {
   ask({
     title: `Make ${own} an exit?`,
@@ -112,6 +148,7 @@ function offerExit(own) {
   });
 }
 
+/** @param {string} own */
 function withdrawExit(own) {
   ask({
     title: "Stop being an exit?",

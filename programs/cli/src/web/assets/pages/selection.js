@@ -1,4 +1,5 @@
 // The changes to several machines at once.
+// @ts-check
 
 import { html, useEffect } from "/vendor/libraries.js";
 import { useNetwork } from "../network.js";
@@ -9,7 +10,11 @@ import { ActionButton } from "../ui/elements.js";
 import { Field } from "../ui/form.js";
 import { revokeAll } from "./machine-actions.js";
 
-// `selected` maps IPv6 addresses to machines. `setSelected` takes a function of that map.
+/** @typedef {{ id?: string, ipv6: string, label: string, roles: string[], is_self: boolean }} Machine */
+/** @typedef {Map<string, Machine>} Selected The keys are IPv6 addresses. */
+/** @typedef {(change: (old: Selected) => Selected) => void} SetSelected */
+
+/** @param {{ selected: Selected, setSelected: SetSelected }} props */
 export function SelectionActions({ selected, setSelected }) {
   const machines = [...selected.values()];
   const clear = () => setSelected(() => new Map());
@@ -27,7 +32,12 @@ export function SelectionActions({ selected, setSelected }) {
 }
 
 // Selected machines may be on other pages of the list, so it asks for each when the number of machines changes.
+/**
+ * @param {Selected} selected
+ * @param {SetSelected} setSelected
+ */
 function useDeselectionOfRemoved(selected, setSelected) {
+  /** @param {string} ipv6 */
   const deselect = (ipv6) => setSelected((old) => new Map([...old].filter(([key]) => key !== ipv6)));
   const check = async () => {
     for (const ipv6 of selected.keys()) {
@@ -35,9 +45,13 @@ function useDeselectionOfRemoved(selected, setSelected) {
     }
   };
   // The frame of the console reports a daemon that does not answer.
-  useEffect(() => void check().catch(() => {}), [useNetwork().summary.total]);
+  useEffect(/** @returns {void} */ () => void check().catch(() => {}), [useNetwork().summary.total]);
 }
 
+/**
+ * @param {Machine[]} machines
+ * @param {() => void} onDone
+ */
 function changeTags(machines, onDone) {
   const [machine, ...further_machines] = machines.map(({ id, ipv6 }) => id ?? ipv6);
   ask({
@@ -57,6 +71,10 @@ function changeTags(machines, onDone) {
 }
 
 // The question names every machine, because some may be on other pages of the list.
+/**
+ * @param {Machine[]} machines
+ * @param {() => void} onDone
+ */
 function revoke(machines, onDone) {
   const names = machines.map(({ label }) => label).join(", ");
   ask({

@@ -13,6 +13,10 @@ let toasts = [];
 // Opens a dialog with a `Form`. After `submit` has succeeded, it reports `done`, and any warnings in the reply. If
 // the reply has a function `next`, it calls that instead.
 // The focus starts in the first field or on Cancel, so that a repeated Enter does not confirm.
+/**
+ * @param {{ title: string, text?: unknown, content?: unknown, verb: string, isDangerous?: boolean,
+ *   submit: (values: any) => Promise<any>, done?: unknown }} question
+ */
 export function ask({ title, text, content, verb, isDangerous, submit, done }) {
   const root = document.getElementById("dialog");
   const run = async (values) => {
