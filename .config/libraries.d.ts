@@ -1,2 +1,2 @@
 // The types of the bundled libraries are not checked.
-declare module "/vendor/libraries.js";
+declare module "*/vendor/libraries.js";
