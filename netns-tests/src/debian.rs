@@ -9,7 +9,7 @@ use crate::cache::{once, run};
 
 /// Packages in the tree, in addition to a minimal Debian.
 const PACKAGES: &str = "ca-certificates,curl,dbus,dnsmasq,iproute2,libnss-resolve,libnss-systemd,libpam-systemd,nftables,nginx-light,polkitd,systemd,systemd-resolved,systemd-sysv";
-/// Without a mirror, mmdebstrap would add the suites of updates, whose lists every layer loads.
+/// The only source of packages. By default, mmdebstrap adds two more, which slow down each layer.
 const MIRROR: &str = "http://deb.debian.org/debian";
 /// Services of these packages that are disabled. Tests start them if they need them.
 const OFF: [&str; 2] = ["dnsmasq", "nginx"];
@@ -87,7 +87,7 @@ pub fn layer(name: &str, script: &str) -> PathBuf {
 
 /// The inputs of the tree. After a change, it is created again.
 fn recipe() -> String {
-    [release(), PACKAGES, FINISH].concat()
+    [release(), MIRROR, PACKAGES, FINISH].concat()
 }
 
 /// The release of the tree. Programs that were built on a newer system than Debian 12 need a newer

@@ -31,6 +31,7 @@ pub(super) struct HandshakeLimiter {
     /// The tunnels share it.
     pub(super) limiter: Arc<RateLimiter>,
     budgets: PrefixLimiter,
+    /// Leads to the [`super::GuestThread`].
     pub(super) queue: SyncSender<GuestThreadMessage>,
 }
 

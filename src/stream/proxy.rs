@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use wire::HostPort;
 
 use super::CloseReason;
-use super::limits::HEADERS_MAX;
 use super::upgrade::read_head;
 
 /// An HTTP proxy, and the servers that bypass it.
@@ -106,7 +105,8 @@ struct Response {
 
 impl Response {
     fn parse(head: &[u8]) -> Option<Self> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let lines = head.split(|byte| *byte == b'\n').count();
+        let mut headers = vec![httparse::EMPTY_HEADER; lines];
         let mut response = httparse::Response::new(&mut headers);
         httparse::ParserConfig::default()
             .allow_multiple_spaces_in_response_status_delimiters(true)
@@ -229,7 +229,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_status_of_the_response_gives_the_reason() {
+        let many_headers = format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(100));
         for (response, outcome) in [
+            (many_headers.as_str(), Ok(())),
             ("HTTP/1.0 200 Connection established\r\n\r\n", Ok(())),
             (
                 "HTTP/1.1 407 Who?\r\nA: b\r\n\r\n<html>",

@@ -231,20 +231,6 @@ fn damaged_state_of_a_founder_is_reported_and_its_identity_kept() {
 }
 
 #[test]
-fn damaged_state_of_a_member_is_reported_and_its_identity_kept() {
-    let lab = Lab::new();
-    let a = lab.machine("a");
-    let b = lab.machine("b");
-    let founder = a.up();
-    let joiner = b.join(&a.invite(&[]));
-    b.must_ping(founder.v4.into());
-    b.kill();
-    survives_damage(&b, &joiner.id);
-    assert_eq!(b.up().id, joiner.id);
-    b.must_ping(founder.v4.into());
-}
-
-#[test]
 fn an_invalid_configuration_is_reported() {
     let lab = Lab::new();
     let a = lab.machine("a");
@@ -408,4 +394,23 @@ fn usage_errors_and_failures_have_different_exit_codes() {
     b.kill();
     let gone = a.hopmesh(&["ping", "b", "-c", "1"]);
     assert_eq!(gone.code, Some(1), "{gone:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: `cargo xtask test long` runs it"]
+    fn damaged_state_of_a_member_is_reported_and_its_identity_kept() {
+        let lab = Lab::new();
+        let a = lab.machine("a");
+        let b = lab.machine("b");
+        let founder = a.up();
+        let joiner = b.join(&a.invite(&[]));
+        b.must_ping(founder.v4.into());
+        b.kill();
+        survives_damage(&b, &joiner.id);
+        assert_eq!(b.up().id, joiner.id);
+        b.must_ping(founder.v4.into());
+    }
 }

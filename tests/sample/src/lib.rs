@@ -6,7 +6,7 @@ const ALL: &str = "HOPMESH_ALL_REPETITIONS";
 const STEP: usize = 5;
 
 /// Returns the first repetition and every fifth after it, or all if `HOPMESH_ALL_REPETITIONS` is
-/// set. Repetitions run the same code with other seeds or offsets. Never pass different cases.
+/// set. Repetitions run the same code with other seeds or random values. Never pass different cases.
 pub fn sample<T>(repetitions: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     let plays_all = std::env::var_os(ALL).is_some();
     repetitions

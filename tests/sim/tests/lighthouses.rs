@@ -1,6 +1,7 @@
 //! Networks that are just large enough for lighthouses. Most members are off.
 
 mod election;
+mod long;
 mod settled;
 
 use node::limits::{ANCHORS_TARGET, LARGE_NETWORK_MEMBERS, REKEY_AFTER};
@@ -255,29 +256,6 @@ fn all_nodes_hold_everything_if_none_can_be_a_lighthouse() {
 }
 
 #[test]
-fn a_leaf_learns_at_once_that_a_sought_member_has_returned_elsewhere() {
-    let mut world = network(5);
-    let (seeker, _) = strangers(&world);
-    let is_stranger = |it: &usize| PUBLIC.contains(it) && !is_connected(&world, seeker, *it);
-    let sought = leaves(&world).into_iter().find(is_stranger).unwrap();
-    let address = world.mesh_address(sought, Family::V4).unwrap();
-    world.kill(sought);
-    world.command(seeker, |node, now| {
-        node.peering_mut()
-            .ping(&address.to_string(), SECOND, now)
-            .map(drop)
-    });
-    // The pauses between its attempts are long by now.
-    run(&mut world, 100 * SECOND);
-
-    let elsewhere = SocketAddr::new(world.new_public_address(), 41641);
-    world.roam(sought, vec![elsewhere], true);
-    world.start(sought);
-    let has_met = |world: &World| is_connected(world, seeker, sought);
-    assert!(world.run_until(3 * SECOND, has_met).unwrap());
-}
-
-#[test]
 fn a_leaf_that_asks_learns_who_is_online() {
     let mut world = network(6);
     let (asker, gone) = strangers(&world);
@@ -295,121 +273,4 @@ fn a_leaf_that_asks_learns_who_is_online() {
 
     run(&mut world, 11 * MINUTE);
     assert!(leaves(&world).contains(&asker));
-}
-
-#[test]
-fn a_leaf_that_was_cut_off_is_online_again_for_all() {
-    let mut world = network(7);
-    let (asker, away) = strangers(&world);
-    let count = world.machines().len();
-    world.network.groups = (0..count).map(|it| usize::from(it == away)).collect();
-    run(&mut world, 2 * MINUTE);
-    assert!(!online_at(&mut world, ADMIN).contains(&away));
-
-    world.network.heal();
-    run(&mut world, 2 * MINUTE);
-    assert_eq!(online_at(&mut world, asker), running(&world));
-}
-
-#[test]
-fn leaves_reach_a_machine_that_joins_while_the_admin_is_off() {
-    let mut world = network(8);
-    let request = InviteRequest {
-        life: 60 * MINUTE,
-        ..any_member()
-    };
-    let invite = world.invite(ADMIN, &request).unwrap();
-    run(&mut world, 10 * SECOND);
-    world.stop(ADMIN);
-    world.join(NEWCOMER, &invite);
-    assert!(world.run_until(MINUTE, |it| it.is_up(NEWCOMER)).unwrap());
-    run(&mut world, 10 * SECOND);
-
-    for leaf in leaves(&world) {
-        assert!(
-            arrives(&mut world, leaf, NEWCOMER, 3 * SECOND),
-            "from {leaf}"
-        );
-    }
-
-    // Its record then becomes soft state, on all nodes alike.
-    world.start(ADMIN);
-    run(&mut world, DISPLACEMENT_TIME);
-    let id = world.machines()[NEWCOMER].id();
-    assert!(
-        node(&world, ADMIN)
-            .membership()
-            .ledger()
-            .machine_of(&id)
-            .is_some()
-    );
-    assert_quiet(&mut world);
-}
-
-#[test]
-fn leaves_give_no_ipv6_address_for_a_stranger_without_ipv6() {
-    let mut world = network(9);
-    let (asker, other) = strangers(&world);
-    let id = world.machines()[other].id();
-    for is_ipv4_only in [true, false] {
-        world.command(other, |node, now| {
-            node.peering_mut().handle_ipv4_only(is_ipv4_only, now);
-            Ok(())
-        });
-        run(&mut world, 3 * SECOND);
-        let zone = node(&world, asker).naming().zone();
-        assert_eq!(zone.ipv4_only.contains(&id), is_ipv4_only);
-    }
-}
-
-#[test]
-fn late_answers_do_not_multiply_the_traffic() {
-    let mut world = network(10);
-    let datagrams_in_a_minute = |world: &mut World| {
-        let sent = |world: &World| {
-            world
-                .machines()
-                .iter()
-                .map(|it| it.activity.datagrams)
-                .sum::<u64>()
-        };
-        let before = sent(world);
-        run(world, MINUTE);
-        sent(world) - before
-    };
-    let usual = datagrams_in_a_minute(&mut world);
-
-    // Overloaded machines: a round trip takes up to 6 s.
-    world.network.conditions.delay = SECOND;
-    world.network.conditions.jitter = 2 * SECOND;
-    datagrams_in_a_minute(&mut world);
-    let overloaded = datagrams_in_a_minute(&mut world);
-    let four_a_second = 4 * MINUTE.as_secs() * RUNNING.len() as u64;
-    assert!(overloaded < four_a_second, "{overloaded}, usually {usual}");
-}
-
-#[test]
-fn a_leaf_that_reaches_only_one_lighthouse_stays_reachable() {
-    // A caller without a link to that lighthouse may need 21 s, as with seed 11.
-    let mut world = network(12);
-    run(&mut world, DISPLACEMENT_TIME);
-    let (caller, _) = strangers(&world);
-    let mut confined = leaves(&world);
-    confined.retain(|leaf| *leaf != caller && !PUBLIC.contains(leaf));
-
-    // Whichever lighthouse is left to a leaf, it may be the one with the farthest id.
-    let lighthouses = lighthouses(&world);
-    for (leaf, left) in confined.iter().zip(lighthouses.iter().cycle()) {
-        for other in RUNNING.filter(|other| other != left) {
-            world
-                .network
-                .blocked
-                .extend([(*leaf, other), (other, *leaf)]);
-        }
-    }
-    run(&mut world, 10 * MINUTE);
-
-    for leaf in confined {
-        assert!(arrives(&mut world, caller, leaf, 3 * SECOND), "to {leaf}");
-    }
 }

@@ -12,7 +12,8 @@ use crate::setup::tools::{self, Tool};
 /// The files that are not checked, one path on each line.
 const OLDER: &str = include_str!("../../../.config/older-scripts.txt");
 /// Makes tsc check a file. It only reads the others, to infer the types of their exports.
-const TS_CHECK: &str = "// @ts-check\n";
+const TS_CHECK: &str = "// @ts-check";
+const TS_PROJECT: &str = ".config/tsconfig.json";
 
 const PYTHON: &[&str] = &["py", "pyi"];
 const JAVASCRIPT: &[&str] = &["js", "mjs", "cjs"];
@@ -54,13 +55,26 @@ pub(super) fn check(summary: &mut Summary) {
 }
 
 fn check_javascript_types(summary: &mut Summary, files: &[&str]) {
+    let mut list = tools::command("tsc");
+    list.args(["--listFilesOnly", "--project", TS_PROJECT]);
+    let included = output(list.current_dir(checkout())).unwrap_or_default();
+
     for file in files {
-        if !fs::read_to_string(checkout().join(file)).is_ok_and(|text| text.contains(TS_CHECK)) {
-            let advice = format!("{file} needs the line `{}`", TS_CHECK.trim());
+        let text = fs::read_to_string(checkout().join(file)).unwrap_or_default();
+        let is_included = included.lines().any(|it| Path::new(it).ends_with(file));
+        if !is_included || !asks_for_check(&text) {
+            let advice =
+                format!("{file} must be in {TS_PROJECT}, and have `{TS_CHECK}` above its code");
             summary.fail("tsc", &Failure::Failed(advice));
         }
     }
-    run(summary, "tsc", &["--project"], &[".config/tsconfig.json"]);
+    run(summary, "tsc", &["--project"], &[TS_PROJECT]);
+}
+
+fn asks_for_check(text: &str) -> bool {
+    let is_above_code = |line: &&str| line.is_empty() || line.starts_with("//");
+    let mut head = text.lines().take_while(is_above_code);
+    head.any(|line| line == TS_CHECK)
 }
 
 /// Runs a tool on files. Without any it does not run, because it would search for files itself.
@@ -107,6 +121,12 @@ mod tests {
         let new = new_files(&files, PYTHON);
         assert_eq!(new, [files[1], files[3], files[4]]);
         assert_eq!(without_tests(&new), ["docs/new.py"]);
+    }
+
+    #[test]
+    fn the_marker_counts_only_above_the_code() {
+        assert!(asks_for_check("// A page.\n\n// @ts-check\nrun();"));
+        assert!(!asks_for_check("run();\n// @ts-check\n"));
     }
 
     #[test]

@@ -90,11 +90,12 @@ fn the_corpus_and_its_damaged_variants_keep_the_invariants() {
             let what = format!("{target}/{name}");
             let bytes = std::fs::read(fuzz().join("corpus").join(target).join(&name)).unwrap();
             run(body, &what, &bytes);
-            for length in sample(0..bytes.len()) {
+            for length in 0..bytes.len() {
                 run(body, &format!("{what} cut to {length}"), &bytes[..length]);
             }
-            let flips = (0..bytes.len()).flat_map(|at| [0x01, 0x80, 0xff].map(|flip| (at, flip)));
-            for (at, flip) in sample(flips) {
+            let masks = |at| [0x01, 0x80, 0xff].into_iter().cycle().skip(at % 3).take(3);
+            let flips = |at| sample(masks(at)).map(move |flip| (at, flip));
+            for (at, flip) in (0..bytes.len()).flat_map(flips) {
                 let mut damaged = bytes.clone();
                 damaged[at] ^= flip;
                 run(

@@ -48,6 +48,12 @@ fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost(world: &mut Wo
 
     for leaf in leaves(world) {
         let id = world.machines()[leaf].id();
+        let is_hop_at = |world: &World, lighthouse: usize| {
+            let nodes = node(world, lighthouse).peering().mesh().nodes;
+            nodes.iter().find(|it| it.node == id).map(|it| it.is_hop)
+        };
+        assert_eq!(is_hop_at(world, lighthouses[0]), Some(true));
+
         let blocked = lighthouses.iter().map(|lighthouse| (leaf, *lighthouse));
         world.network.blocked.extend(blocked);
         set_hop(world, leaf, false);
@@ -56,9 +62,8 @@ fn all_lighthouses_get_a_link_state_even_if_its_only_copy_is_lost(world: &mut Wo
         run(world, 8 * SECOND);
 
         for lighthouse in &lighthouses {
-            let nodes = node(world, *lighthouse).peering().mesh().nodes;
-            let has_arrived = nodes.iter().any(|it| it.node == id && !it.is_hop);
-            assert!(has_arrived, "from {leaf} at {lighthouse}");
+            let is_hop = is_hop_at(world, *lighthouse);
+            assert_eq!(is_hop, Some(false), "from {leaf} at {lighthouse}");
         }
     }
 }

@@ -67,7 +67,12 @@ fn is_online(world: &World, at: usize, of: usize) -> Option<bool> {
 
 #[test]
 fn an_idle_laptop_stays_below_three_megabytes_a_day_and_can_be_reached() {
-    for (public, homes) in [(1, 3), (2, 12), (3, 24)] {
+    check_idle_laptop(&[(1, 3), (2, 12)]);
+}
+
+/// Each size is a number of public machines and one of homes.
+fn check_idle_laptop(sizes: &[(usize, usize)]) {
+    for &(public, homes) in sizes {
         let (mut world, laptop) = network(public, homes);
         let bytes = |world: &World| {
             let activity = world.machines()[laptop].activity;
@@ -173,4 +178,14 @@ fn no_packet_to_or_from_a_metered_machine_is_sent_twice() {
         [0, 1].map(|at| copies(&world)[at] > before[at])
     };
     assert_eq!((copies(false), copies(true)), ([true; 2], [false; 2]));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
+    fn an_idle_laptop_stays_below_three_megabytes_a_day_in_a_larger_network() {
+        check_idle_laptop(&[(3, 24)]);
+    }
 }

@@ -134,7 +134,7 @@ fn check_held(world: &World) {
 }
 
 #[test]
-fn everybody_finds_every_name_though_nobody_holds_all() {
+fn machines_find_every_name_though_nobody_holds_all() {
     let mut world = crowded(11);
     check_held(&world);
     let names = names_of(0..MACHINES);

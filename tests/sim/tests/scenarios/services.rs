@@ -253,8 +253,7 @@ fn claim_apart(seed: u64) -> Result<Duration, Violation> {
 fn conflicting_claims_converge_on_all_nodes_after_a_partition() {
     let outcomes = sample(0..ROUNDS)
         .map(|seed| claim_apart(seed).map_err(|violation| format!("seed {seed}: {violation}")));
-    let took = outcomes.collect::<Result<Vec<Duration>, String>>().unwrap();
-    assert_eq!(took.len(), sample(0..ROUNDS).count());
+    outcomes.collect::<Result<Vec<Duration>, String>>().unwrap();
 }
 
 /// The oldest member claims another node's name, with or without a partition, and with or without a

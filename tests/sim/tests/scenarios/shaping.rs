@@ -3,7 +3,6 @@
 
 use super::*;
 use node::{Diversion, PathView, PeerView, ShapingState};
-use sample::sample;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// The scenarios with random loss must not depend on their seed. Each of these once failed one.
@@ -88,7 +87,7 @@ fn both_directions_leave_a_slow_path_and_return_when_it_improves() {
 
 #[test]
 fn both_directions_soon_leave_a_lossy_path_and_return_when_it_recovers() {
-    for seed in sample(SEEDS) {
+    for seed in SEEDS {
         let lossy = Conditions {
             loss: 100,
             ..delayed(10)
@@ -109,7 +108,7 @@ fn both_directions_soon_leave_a_lossy_path_and_return_when_it_recovers() {
 
 #[test]
 fn a_lossy_path_is_left_and_does_not_flap() {
-    for seed in sample(SEEDS) {
+    for seed in SEEDS {
         let mut world = with_link(
             seed,
             3,
@@ -137,7 +136,7 @@ fn a_lossy_path_is_left_and_does_not_flap() {
 
 #[test]
 fn a_lossy_path_does_not_alternate_between_ipv4_and_ipv6() {
-    for seed in sample(SEEDS) {
+    for seed in SEEDS {
         let mut world = with_link(
             seed,
             2,
@@ -180,7 +179,7 @@ fn the_failure_of_a_detour_costs_less_than_half_a_second() {
 
 #[test]
 fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
-    for seed in sample(SEEDS) {
+    for seed in SEEDS {
         let conditions = Conditions {
             loss: 100,
             duplication: 100,
@@ -219,7 +218,7 @@ fn segments_arrive_once_and_in_order_and_never_delay_other_packets() {
 
 #[test]
 fn shaping_sleeps_on_a_local_network_and_wakes_when_that_loses_packets() {
-    for seed in sample(SEEDS) {
+    for seed in SEEDS {
         let mut world = with_link(seed, 2, Conditions::LAN);
         exchange(&mut world, 10);
         assert_eq!(view(&world, 0, 1).shaping.state, ShapingState::Asleep);

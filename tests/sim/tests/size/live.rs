@@ -296,7 +296,7 @@ fn eighty_live_members_connect_by_name_under_churn() {
 }
 
 #[test]
-fn idle_members_without_nats_send_less_than_200_bytes_a_second() {
+fn idle_members_elect_the_seniors_and_send_less_than_200_bytes_a_second() {
     /// The headers of Ethernet, IPv4 and UDP, in bytes.
     const HEADERS: u64 = 42;
     let Company {
@@ -352,50 +352,6 @@ fn senior_members_are_lighthouses_and_leaves_use_the_nearest(world: &World, memb
     }
 }
 
-/// The machines share a processor for 30 datagrams a second each, as 300 daemons do on two cores.
-#[test]
-fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
-    const SIZE: usize = 80;
-    // The number of records varies with the seed, from about 230 to 430 per node.
-    let mut company = Company::without_nats(SIZE, 64);
-
-    (0..SIZE).for_each(|machine| company.world.kill(machine));
-    company.world.processor.cost = Some(SECOND / (30 * SIZE as u32));
-    company.world.start(FOUNDER);
-    (1..SIZE).for_each(|machine| company.start_with_ledger(machine));
-    let mut world = company.world;
-
-    // Each machine calls the next one until a packet arrives.
-    let mut calls = Vec::from_iter((0..SIZE).map(|from| (from, vec![])));
-    let end = world.at() + 2 * MINUTE;
-    while world.at() < end {
-        for (from, packets) in &mut calls {
-            packets.extend(world.send(*from, (*from + 1) % SIZE, Family::V4));
-        }
-        world.run_for(2 * SECOND).unwrap();
-        let has_arrived = |packet: &usize| world.packets().get(*packet).arrived.is_some();
-        calls.retain(|(_, packets)| !packets.iter().any(has_arrived));
-    }
-    assert_eq!(calls.len(), 0, "calls must connect within two minutes");
-
-    // A node must not get each missing record from all its peers.
-    let nodes = world.machines().iter().filter_map(Machine::node);
-    let sent = nodes.flat_map(|node| node.peering().sent().iter());
-    let records = sent.filter(|(kind, _)| *kind == "record");
-    let records = records.map(|(_, it)| it.datagrams).sum::<u64>() / SIZE as u64;
-    assert!(records < 400, "{records} records per node");
-
-    let datagrams = |world: &World| -> u64 {
-        let machines = world.machines().iter();
-        machines.map(|it| it.activity.datagrams).sum()
-    };
-    let before = datagrams(&world);
-    world.run_for(MINUTE).unwrap();
-    let rate = (datagrams(&world) - before) / (SIZE as u64 * MINUTE.as_secs());
-    println!("each machine then sends {rate} datagrams a second");
-    assert!(rate < 5, "the overload must end");
-}
-
 mod long {
     use super::*;
 
@@ -415,5 +371,50 @@ mod long {
             pairs.all(|(small, large)| large <= 2 * small),
             "{small:?} {large:?}"
         );
+    }
+
+    /// The machines share a processor for 30 datagrams a second each, as 300 daemons do on two cores.
+    #[test]
+    #[ignore = "slow: `cargo xtask test long-sim` runs it"]
+    fn an_overloaded_network_recovers_after_all_machines_have_restarted() {
+        const SIZE: usize = 80;
+        // The number of records varies with the seed, from about 230 to 430 per node.
+        let mut company = Company::without_nats(SIZE, 64);
+
+        (0..SIZE).for_each(|machine| company.world.kill(machine));
+        company.world.processor.cost = Some(SECOND / (30 * SIZE as u32));
+        company.world.start(FOUNDER);
+        (1..SIZE).for_each(|machine| company.start_with_ledger(machine));
+        let mut world = company.world;
+
+        // Each machine calls the next one until a packet arrives.
+        let mut calls = Vec::from_iter((0..SIZE).map(|from| (from, vec![])));
+        let end = world.at() + 2 * MINUTE;
+        while world.at() < end {
+            for (from, packets) in &mut calls {
+                packets.extend(world.send(*from, (*from + 1) % SIZE, Family::V4));
+            }
+            world.run_for(2 * SECOND).unwrap();
+            let has_arrived = |packet: &usize| world.packets().get(*packet).arrived.is_some();
+            calls.retain(|(_, packets)| !packets.iter().any(has_arrived));
+        }
+        assert_eq!(calls.len(), 0, "calls must connect within two minutes");
+
+        // A node must not get each missing record from all its peers.
+        let nodes = world.machines().iter().filter_map(Machine::node);
+        let sent = nodes.flat_map(|node| node.peering().sent().iter());
+        let records = sent.filter(|(kind, _)| *kind == "record");
+        let records = records.map(|(_, it)| it.datagrams).sum::<u64>() / SIZE as u64;
+        assert!(records < 400, "{records} records per node");
+
+        let datagrams = |world: &World| -> u64 {
+            let machines = world.machines().iter();
+            machines.map(|it| it.activity.datagrams).sum()
+        };
+        let before = datagrams(&world);
+        world.run_for(MINUTE).unwrap();
+        let rate = (datagrams(&world) - before) / (SIZE as u64 * MINUTE.as_secs());
+        println!("each machine then sends {rate} datagrams a second");
+        assert!(rate < 5, "the overload must end");
     }
 }

@@ -20,7 +20,9 @@ const STEP_MS: u64 = 5;
 
 #[test]
 fn messages_arrive_once_and_in_order_despite_crashes_partitions_and_stalls() {
-    for seed in sample(0..40) {
+    // The first three seeds of each ten cover all pairs of delays.
+    let units = sample([0..3, 3..10]).flatten();
+    for seed in units.flat_map(|unit| [0, 10, 20, 30].map(|tens| tens + unit)) {
         let mut world = World::new(seed);
         world.mesh.delay = Duration::from_millis([1, 30, 300][seed as usize % 3]);
         world.mesh.disk_delay = Duration::from_millis([0, 10, 60, 300][seed as usize / 10]);

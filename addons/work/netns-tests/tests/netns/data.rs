@@ -52,46 +52,6 @@ const DIGEST: &str = "curl --silent --max-time 60 files.home.internal:8080/big |
 const STAGED: &str = "du -sm /var/lib/private/hopmesh-work-runner/home/staged | cut -f1";
 
 #[test]
-fn a_shop_and_its_database_return_from_their_copy_after_their_machine_is_destroyed() {
-    let lab = Lab::new();
-    let networks = ["desk", "a", "b"].map(|name| lab.machine(name));
-    let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
-    let booted = networks.each_ref().map(boot);
-    Work::join(&booted, None);
-    Work::each(&booted[1..], build_images);
-    let [desk, a, b] = &booted;
-    Work::offer(a, "--memory 2G --cpus 2");
-
-    start_the_shop(desk);
-    prints(desk, &format!("{SHOW}?tea"), "table: tea. file: tea.");
-    Work::offer(b, "--memory 2G --cpus 2");
-    back_up(desk);
-    prints(desk, SHOW, "table: tea. file: tea.");
-    prints(desk, &format!("{SHOW}?rice"), "table: tea rice.");
-    desk.shell("hopmesh work backup shop --now");
-    prints(desk, SHOW, "table: tea rice. file: tea rice.");
-    prints(
-        desk,
-        &format!("{SHOW}?uncopied"),
-        "table: tea rice uncopied.",
-    );
-
-    a.power_off();
-    nothing_starts_in_place_of_the_lost_volumes(desk, b);
-    prints(
-        desk,
-        "hopmesh work restore shop",
-        "db--shop, site--shop on b",
-    );
-    prints(desk, SHOW, "table: tea rice. file: tea rice.");
-    assert!(!desk.shell("hopmesh status --json").contains("volume-lost"));
-
-    an_earlier_copy_needs_consent(desk);
-    a_change_that_no_machine_can_run_is_refused(desk);
-    a_failed_copy_is_a_problem(desk);
-}
-
-#[test]
 fn a_power_cut_during_a_move_or_a_copy_loses_nothing() {
     let lab = Lab::new();
     let networks = ["desk", "a", "b"].map(|name| lab.machine(name));
@@ -382,4 +342,49 @@ fn limit_rate(machine: &Machine, action: &str) {
     machine.shell(&format!(
         "tc qdisc {action} dev eth0 root tbf rate 32mbit burst 256k latency 100ms"
     ));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow: `cargo xtask test long` runs it"]
+    fn a_shop_and_its_database_return_from_their_copy_after_their_machine_is_destroyed() {
+        let lab = Lab::new();
+        let networks = ["desk", "a", "b"].map(|name| lab.machine(name));
+        let boot = |network| Work::boot_with_controllers(network, &["hopmesh", "hopmesh-work"]);
+        let booted = networks.each_ref().map(boot);
+        Work::join(&booted, None);
+        Work::each(&booted[1..], build_images);
+        let [desk, a, b] = &booted;
+        Work::offer(a, "--memory 2G --cpus 2");
+
+        start_the_shop(desk);
+        prints(desk, &format!("{SHOW}?tea"), "table: tea. file: tea.");
+        Work::offer(b, "--memory 2G --cpus 2");
+        back_up(desk);
+        prints(desk, SHOW, "table: tea. file: tea.");
+        prints(desk, &format!("{SHOW}?rice"), "table: tea rice.");
+        desk.shell("hopmesh work backup shop --now");
+        prints(desk, SHOW, "table: tea rice. file: tea rice.");
+        prints(
+            desk,
+            &format!("{SHOW}?uncopied"),
+            "table: tea rice uncopied.",
+        );
+
+        a.power_off();
+        nothing_starts_in_place_of_the_lost_volumes(desk, b);
+        prints(
+            desk,
+            "hopmesh work restore shop",
+            "db--shop, site--shop on b",
+        );
+        prints(desk, SHOW, "table: tea rice. file: tea rice.");
+        assert!(!desk.shell("hopmesh status --json").contains("volume-lost"));
+
+        an_earlier_copy_needs_consent(desk);
+        a_change_that_no_machine_can_run_is_refused(desk);
+        a_failed_copy_is_a_problem(desk);
+    }
 }
