@@ -3,7 +3,7 @@
 //! 1. Builds all tests once, and meanwhile installs the programs that the selected ones need.
 //! 2. Runs the unit tests and those in namespaces, which use real time. `.config/nextest.toml`
 //!    schedules them.
-//! 3. Meanwhile runs the simulators, `lint` and the doctests at idle priority. They only compute,
+//! 3. Meanwhile runs the simulators, clippy and the doctests at idle priority. They only compute,
 //!    so load cannot fail them.
 //! 4. Runs `doc`, `mixed`, `long`, `long-sim`, `seeds`, `platforms` and `soak` on request.
 //!

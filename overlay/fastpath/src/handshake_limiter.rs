@@ -49,6 +49,7 @@ pub(crate) enum Verdict {
     Admit,
     /// Send this cookie reply, so that the sender proves that it receives at its address.
     Reply(Vec<u8>),
+    /// Drop it without a reply.
     Refuse(DropReason),
 }
 

@@ -16,7 +16,7 @@ pub const REGO_PAIRS_MAX: usize = 4096;
 /// Maximum number of pairs in one evaluation, so that the first answers apply soon.
 pub const REGO_BATCH_MAX: usize = 256;
 
-/// Copies per second that a node sends of them, so that a larger network does not fill its link.
+/// Copies of broadcasts that a node sends per second, so that they do not fill its link.
 pub const BROADCAST_COPIES_PER_SECOND: u32 = 2000;
 /// Up to this many other invited members, a broadcast opens sessions with all of them, which costs
 /// 200 kB. In a larger network it uses only the open sessions: one chatty program on each machine

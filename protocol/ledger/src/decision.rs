@@ -77,8 +77,10 @@ pub enum Decision {
     /// Makes a node an admin.
     #[n(0)]
     Grant {
+        /// The machine's id, which stays when its keys are replaced.
         #[n(0)]
         machine: NodeId,
+        /// The node with its current keys.
         #[n(1)]
         node: NodeId,
         /// Its [`Chain`] as an admin, with which it signs the credentials of others.

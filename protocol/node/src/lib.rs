@@ -120,6 +120,7 @@ pub struct Params {
     pub ledger: StoredLedger,
     /// The decisions from before the ledger.
     pub legacy: Legacy,
+    /// Invites that it issued.
     pub invites: Vec<IssuedInvite>,
     /// Records that it held.
     pub records: StoredRecords,

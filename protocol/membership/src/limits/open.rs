@@ -35,8 +35,8 @@ pub const PREFIX_PART: u32 = 16;
 pub const PREFIX_PLACES_MIN: u32 = 4;
 /// Places that a /24 or /48 never exceeds: a classroom.
 pub const PREFIX_PLACES_MAX: u32 = 32;
-/// Public members that are listed as publishers, and as many as supernodes. Every node holds their
-/// records, and together they take half of `PEERS_MAX`.
+/// Public members that are listed for each of the two reasons: to publish, and to be a supernode.
+/// Every node holds their records, and together they take half of `PEERS_MAX`.
 pub const LISTED_MAX: u32 = 1024;
 /// Publishers in one /16 or /32, per admin, so that one provider's customers cannot take all
 /// listings.

@@ -23,9 +23,9 @@ fn stays_connected_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_s
         let tally = network.take_tally();
         let rate = tally.bytes / tally.member_s;
         let places = network.places_taken();
-        let supernodes = network.listed.alive();
+        let listed = network.listed.alive();
         println!(
-            "hour {hour}: {rate} B/s per member, {places} places, {supernodes} supernodes, {tally:?}"
+            "hour {hour}: {rate} B/s per member, {places} places, {listed} listed, {tally:?}"
         );
         assert!(flooded <= limit as usize / 8, "{flooded}");
         // One in 65,536 joiners comes from the flooded prefix.
