@@ -24,9 +24,7 @@ fn stays_connected_and_quiet(size: usize, admins: u32, hours: usize, bytes_per_s
         let rate = tally.bytes / tally.member_s;
         let places = network.places_taken();
         let listed = network.listed.alive();
-        println!(
-            "hour {hour}: {rate} B/s per member, {places} places, {listed} listed, {tally:?}"
-        );
+        println!("hour {hour}: {rate} B/s per member, {places} places, {listed} listed, {tally:?}");
         assert!(flooded <= limit as usize / 8, "{flooded}");
         // One in 65,536 joiners comes from the flooded prefix.
         assert!(tally.refusals * 2000 <= tally.joins && tally.leaves > size as u64 / 5);
