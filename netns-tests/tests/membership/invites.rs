@@ -3,7 +3,6 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use netns_tests::{DEADLINE, Done, Lab, Machine, refused, wait_until};
-use sample::sample;
 
 #[test]
 fn text_that_is_not_an_invite_is_refused() {
@@ -38,10 +37,10 @@ fn a_damaged_invite_is_refused_and_the_original_still_works() {
     let b = lab.machine("b");
     let founder = a.up();
     let invite = a.invite(&[]);
-    for end in sample(0..invite.len()) {
+    for end in 0..invite.len() {
         b.refused(&["join", &invite[..end]], &["invite"]);
     }
-    for at in sample(0..invite.len()) {
+    for at in 0..invite.len() {
         let mut letters = invite.clone().into_bytes();
         letters[at] = if letters[at] == b'a' { b'b' } else { b'a' };
         b.refused(
