@@ -274,6 +274,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-problem",
             "hopmesh-registry",
             "hopmesh-routing",
+            "hopmesh-sim",
             "hopmesh-users",
             "hopmesh-wire",
         ],

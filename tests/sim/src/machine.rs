@@ -1,12 +1,14 @@
 //! A simulated machine: its disk, its addresses, its TUN, and the Node or Joiner that runs on it.
 
+use crate::outputs::Outputs;
 use crate::underlay::Realm;
 use dht::session::Session;
+use ledger::Legacy;
 use node::SocketId;
 use node::limits::REKEY_AFTER;
 use node::state::{self, Contact, Leases, Network, StateFile, decode_leases, decode_records};
 use node::state::{StoredLedger, StoredRecords, decode_ledger};
-use node::{Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
+use node::{DialStreams, Drops, Identity, JoinError, Joiner, Node, Params, Tables, Zone};
 use registry::limits::FULL_REPLICATION_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
@@ -55,12 +57,14 @@ pub(crate) struct Write {
 /// The state files of a machine, and the faults of its disk.
 #[derive(Default)]
 pub struct Disk {
-    pub(crate) files: BTreeMap<StateFile, Vec<u8>>,
+    pub files: BTreeMap<StateFile, Vec<u8>>,
     pub(crate) pending: VecDeque<Write>,
     /// Failing writes per thousand.
     pub failure: u32,
     /// Duration of a write; `None` if writes finish immediately.
     pub slowness: Option<Duration>,
+    /// Whether writes wait for [`World::finish_writes`](crate::World::finish_writes).
+    pub is_stalled: bool,
     /// Whether the last write of each file succeeded.
     pub(crate) went_well: BTreeMap<StateFile, bool>,
     /// A file whose writes succeed, but are not kept.
@@ -68,12 +72,6 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// All files.
-    #[must_use]
-    pub fn files(&self) -> &BTreeMap<StateFile, Vec<u8>> {
-        &self.files
-    }
-
     /// Replaces all files except the keys, as when a machine is restored from a backup or rolls
     /// back its state on purpose.
     pub fn restore(&mut self, mut files: BTreeMap<StateFile, Vec<u8>>) {
@@ -113,6 +111,8 @@ impl Disk {
 pub struct Machine {
     /// The name that it requests.
     pub name: Name,
+    /// Whether it accepts no other name.
+    pub requires_name: bool,
     /// Its keys.
     pub identity: Identity,
     /// Its files.
@@ -145,13 +145,17 @@ pub struct Machine {
     pub rekey_after: Duration,
     /// Cipher suites that it prefers.
     pub suites: Vec<Suite>,
+    /// Protocol revisions that it speaks.
+    pub revisions: Revisions,
+    /// When it dials peers over TCP. No such connection succeeds.
+    pub streams: DialStreams,
     /// Seconds that its clock is ahead.
     pub clock_ahead_s: i64,
-    /// Number of overlay pings that were answered, and that were not.
-    pub pings: (usize, usize),
+    pub outputs: Outputs,
     /// Number of starts of the Node, which identifies events that belong to an earlier run.
     pub(crate) incarnation: u32,
-    pub(crate) wake: Option<Instant>,
+    /// The deadline of its Node or Joiner.
+    pub wake: Option<Instant>,
     /// Its activity counters.
     pub activity: Activity,
     /// Bytes of UDP payload received.
@@ -192,6 +196,7 @@ impl Machine {
     ) -> Self {
         Self {
             name,
+            requires_name: false,
             identity,
             disk: Disk::default(),
             believed: addresses.clone(),
@@ -208,7 +213,9 @@ impl Machine {
             rekey_after: REKEY_AFTER,
             suites: vec![Suite::Aes256Gcm, Suite::ChaCha20Poly1305],
             clock_ahead_s: 0,
-            pings: (0, 0),
+            revisions: Revisions::OURS,
+            streams: DialStreams::Never,
+            outputs: Outputs::default(),
             incarnation: 0,
             wake: None,
             activity: Activity::default(),
@@ -242,6 +249,46 @@ impl Machine {
         }
     }
 
+    /// The Node, for inputs whose outputs may wait until it next runs.
+    pub fn node_mut(&mut self) -> Option<&mut Node> {
+        Some(&mut self.up()?.node)
+    }
+
+    /// Replaces the tables until its Node publishes others, as a modified daemon might.
+    pub fn set_tables(&mut self, tables: Arc<Tables>) {
+        if let Some(up) = self.up() {
+            up.tables = tables;
+        }
+    }
+
+    /// The tables that its Node has published last.
+    #[must_use]
+    pub fn tables(&self) -> Option<&Arc<Tables>> {
+        match &self.state {
+            MachineState::Up(up) => Some(&up.tables),
+            MachineState::Off | MachineState::Joining(_) => None,
+        }
+    }
+
+    #[must_use]
+    pub fn joiner(&self) -> Option<&Joiner> {
+        match &self.state {
+            MachineState::Joining(joining) => Some(&joining.joiner),
+            MachineState::Off | MachineState::Up(_) => None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
+    /// Its membership, as it is on its disk.
+    #[must_use]
+    pub fn network(&self) -> Option<Network> {
+        Network::decode(self.disk.files.get(&StateFile::Network)?, &self.identity).ok()
+    }
+
     pub(crate) fn up(&mut self) -> Option<&mut Up> {
         match &mut self.state {
             MachineState::Up(up) => Some(up),
@@ -253,9 +300,7 @@ impl Machine {
     /// them.
     #[must_use]
     pub fn signer(&self) -> Option<NodeId> {
-        let network =
-            Network::decode(self.disk.files.get(&StateFile::Network)?, &self.identity).ok()?;
-        network.chain.admin().map(|admin| admin.node)
+        self.network()?.chain.admin().map(|admin| admin.node)
     }
 
     pub(crate) fn candidates(&self) -> Vec<Candidate> {
@@ -335,8 +380,7 @@ impl Machine {
                 .get(&file)
                 .map_or(&b"\x80"[..], Vec::as_slice)
         };
-        let identity =
-            Identity::decode(file(StateFile::Identity)).expect("the file was just written");
+        let identity = self.identity.clone();
         Params {
             network: Network::decode(file(StateFile::Network), &identity)
                 .expect("a Node wrote the file"),
@@ -371,12 +415,18 @@ impl Machine {
             identity,
             rekey_after: self.rekey_after,
             suites: self.suites.clone(),
-            legacy: <_>::default(),
-            revisions: Revisions::OURS,
+            legacy: self
+                .disk
+                .files
+                .get(&StateFile::Legacy)
+                .map_or_else(Legacy::default, |bytes| {
+                    wire::cbor::decode(bytes).expect("a Node wrote the file")
+                }),
+            revisions: self.revisions,
             full_replication_max: self.full_replication_max,
             hop: node::HopParams::default(),
             exit: node::ExitParams::default(),
-            streams: node::DialStreams::Never,
+            streams: self.streams,
             mtu_max: node::MTU_MAX,
             test_port: self.addresses.first().map_or(0, |own| test_port(*own)),
             seed,

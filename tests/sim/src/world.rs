@@ -5,9 +5,10 @@
 //! happening ─▶ machine: fast path, slow path ─▶ poll until Wait ─▶ datagrams, writes, a deadline ─▶ happenings
 //! ```
 //!
-//! Submodules: `homes` builds networks, `carry` delivers datagrams, `processor` delays them,
-//! `drive` and `dht` do the work of the daemon, `operator_actions`, `services` and `backups` contain
-//! the actions of users, and `check` and `audit` verify the invariants after each step.
+//! Submodules: `homes` builds networks, `carry` delivers datagrams, and `processor` delays them.
+//! `workers`, `drive`, `writes` and `dht` do the work of the daemon. `operator_actions`, `services`
+//! and `backups` contain the actions of users, and `script` lets tests interfere. `check` and
+//! `audit` verify the invariants after each step.
 
 mod audit;
 mod backups;
@@ -18,12 +19,17 @@ mod drive;
 mod homes;
 mod operator_actions;
 mod processor;
+mod script;
 mod services;
+mod workers;
+mod writes;
 
 pub(crate) use audit::is_routed;
+pub use carry::GROUP;
 pub use homes::Home;
 pub use operator_actions::{Family, any_member};
 pub use processor::Processor;
+pub use script::{Flight, Tap};
 
 use crate::machine::{Machine, MachineState};
 use crate::mainline::Mainline;
@@ -42,7 +48,9 @@ use wire::NodeId;
 use wire::{Chain, InviteId};
 
 /// The wall clock at the beginning, in seconds since 1970.
-const UNIX_S: u64 = 1_800_000_000;
+pub const UNIX_S: u64 = 1_800_000_000;
+/// Ethernet's MTU minus the headers of IPv4 and UDP.
+const DATAGRAM_MAX: usize = 1472;
 
 /// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +75,6 @@ enum ScheduledEvent {
         to: usize,
         from: SocketAddr,
         bytes: Vec<u8>,
-        is_damaged: bool,
     },
     Wake {
         machine: usize,
@@ -96,6 +103,12 @@ pub struct World {
     /// Whether the ledgers of a small world are checked after each change. That takes too long for
     /// thousands of entries.
     pub is_audited: bool,
+    /// Whether joiners also look for members on their LAN.
+    pub joiners_multicast: bool,
+    /// The longest datagram that a machine sends in one piece, in bytes.
+    pub datagram_max: usize,
+    pub tap: Tap,
+    is_scripted: bool,
     machines: Vec<Machine>,
     underlay: Underlay,
     mainline: Option<Mainline>,
@@ -132,6 +145,10 @@ impl World {
             shapes: false,
             providers: 2,
             is_audited: true,
+            joiners_multicast: false,
+            datagram_max: DATAGRAM_MAX,
+            tap: Tap::default(),
+            is_scripted: false,
             machines: vec![],
             underlay: Underlay::default(),
             mainline: None,
@@ -253,13 +270,8 @@ impl World {
             } => {
                 self.come(sender, at, bytes, is_damaged);
             }
-            ScheduledEvent::Multicast {
-                to,
-                from,
-                bytes,
-                is_damaged,
-            } => {
-                self.deliver_multicast(to, from, bytes, is_damaged);
+            ScheduledEvent::Multicast { to, from, bytes } => {
+                self.arrive_from_group(to, from, &bytes)
             }
             ScheduledEvent::Wake {
                 machine,
@@ -299,8 +311,9 @@ impl World {
     /// Reports a broken invariant. Only the first one is kept.
     fn violate(&mut self, text: String) {
         let at = self.at.as_secs_f64();
-        self.violation
-            .get_or_insert(Violation(format!("at {at:.6} s: {text}")));
+        let violation = Violation(format!("at {at:.6} s: {text}"));
+        assert!(!self.is_scripted, "{violation}");
+        self.violation.get_or_insert(violation);
     }
 
     fn unix_s(&self, machine: usize) -> u64 {

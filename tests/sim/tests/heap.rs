@@ -28,7 +28,7 @@ fn heap_with(members: usize, revoked: usize) -> usize {
     world.found(0, "10.77.0.0/16");
     world.stop(0);
 
-    let mut files = world.machines()[0].disk.files().clone();
+    let mut files = world.machines()[0].disk.files.clone();
     let grown = grow(
         &files[&StateFile::Identity],
         &files[&StateFile::Network],

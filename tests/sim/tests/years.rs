@@ -193,7 +193,7 @@ fn name(prefix: &str, round: u32) -> Name {
 /// Measures a node, which is off afterwards.
 fn footprint(world: &mut World, machine: usize) -> Footprint {
     let measured = &world.machines()[machine];
-    let files = measured.disk.files();
+    let files = &measured.disk.files;
     let ledger_file = files[&StateFile::Ledger].len();
     let other_files = files.values().map(Vec::len).sum::<usize>() - ledger_file;
 

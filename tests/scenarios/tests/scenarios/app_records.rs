@@ -1,7 +1,7 @@
 //! Application records: put, replaced, deleted, expired, and seen by others, also after machines
 //! were off.
 
-use crate::lab::{Lab, UNIX_S};
+use crate::lab::{Disk, Lab, UNIX_S};
 use crate::sharding;
 use component::state::StateFile;
 use directory::AppRecordError;
@@ -47,7 +47,7 @@ fn delete(lab: &mut Lab, at: usize, text: &str) -> Result<(), AppRecordError> {
 
 /// The records under a name that a machine knows: the owners' names and the values.
 pub(super) fn seen(lab: &Lab, at: usize, text: &str) -> Vec<(String, String)> {
-    let records = lab.machines[at].node.directory().app_records();
+    let records = lab.node(at).directory().app_records();
     let value = |value: &[u8]| String::from_utf8(value.to_vec()).unwrap();
     let records = records.with_name(&name(text)).iter();
     records
@@ -73,7 +73,7 @@ fn a_record_is_visible_to_all_until_it_is_deleted() {
         lab.run(SECOND);
         for at in 0..3 {
             assert_eq!(seen(&lab, at, "hub/door"), of("b", value), "{at}");
-            let records = lab.machines[at].node.directory().app_records();
+            let records = lab.node(at).directory().app_records();
             assert_eq!(
                 records.with_prefix("")[0].expires.is_some(),
                 ttl_s.is_some()
@@ -121,7 +121,7 @@ fn a_record_is_visible_to_all_until_it_is_deleted() {
 fn a_reader_learns_whether_a_newer_snapshot_follows() {
     let mut lab = Lab::new();
     lab.run(SECOND);
-    let is_current = |lab: &Lab| lab.machines[0].node.directory().has_current_app_records();
+    let is_current = |lab: &Lab| lab.node(0).directory().has_current_app_records();
     put(&mut lab, 0, "hub/a", "x", None).unwrap();
     assert!(is_current(&lab) && seen(&lab, 0, "hub/a") == of("a", "x"));
     put(&mut lab, 0, "hub/b", "x", None).unwrap();
@@ -151,7 +151,7 @@ fn a_lease_ends_when_its_program_or_its_node_dies() {
     });
     put(&mut lab, 1, "work/slot", "running", Some(10)).unwrap();
     lab.run(SECOND);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(7 * SECOND);
     assert_eq!(seen(&lab, 0, "work/slot"), of("b", "running"));
     lab.run(4 * SECOND);
@@ -168,7 +168,7 @@ fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
     put(&mut lab, 1, "work/web", "one", None).unwrap();
     // Wait until the other nodes have written the record to disk.
     lab.run(40 * SECOND);
-    (0..3).for_each(|at| lab.machines[at].is_up = false);
+    (0..3).for_each(|at| lab.pause(at));
     lab.run(DAY);
     lab.restart(0);
     lab.restart(2);
@@ -179,7 +179,7 @@ fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
             .all(|at| seen(&lab, at, "work/web") == of("b", "one"))
     );
     // The owner has only its own list left.
-    lab.machines[1].files.remove(&StateFile::Leases);
+    lab[1].disk.files.remove(&StateFile::Leases);
     lab.restart(1);
     assert_eq!(seen(&lab, 1, "work/web"), of("b", "one"));
     lab.run(5 * SECOND);
@@ -187,8 +187,8 @@ fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
     lab.run(SECOND);
     (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/web"), of("b", "two"), "{at}"));
     // A record that its owner no longer knows is outdated.
-    lab.machines[1].files.remove(&StateFile::Leases);
-    lab.machines[1].files.remove(&StateFile::AppRecords);
+    lab[1].disk.files.remove(&StateFile::Leases);
+    lab[1].disk.files.remove(&StateFile::AppRecords);
     lab.restart(1);
     lab.run(10 * SECOND);
     (0..3).for_each(|at| assert_eq!(seen(&lab, at, "work/web"), [], "{at}"));
@@ -197,9 +197,7 @@ fn permanent_records_survive_restarts_and_the_absence_of_their_owner() {
 /// Switches all machines off for some time, after they have written their state.
 fn rest(lab: &mut Lab, days: u32) {
     lab.run(60 * SECOND);
-    lab.machines
-        .iter_mut()
-        .for_each(|machine| machine.is_up = false);
+    (0..lab.machines().len()).for_each(|at| lab.pause(at));
     lab.run(DAY * days);
 }
 
@@ -209,7 +207,7 @@ fn a_deleted_record_does_not_come_back_with_a_machine_that_was_away() {
     put(&mut lab, 1, "work/old", "x", None).unwrap();
     put(&mut lab, 1, "work/kept", "y", None).unwrap();
     lab.run(40 * SECOND);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     delete(&mut lab, 1, "work/old").unwrap();
     rest(&mut lab, 30);
     // The owner stays away, and the machine that has missed the deletion returns.
@@ -258,11 +256,7 @@ fn a_revoked_node_loses_its_records() {
     lab.run(SECOND);
     for at in [0, 2] {
         assert_eq!(
-            lab.machines[at]
-                .node
-                .directory()
-                .app_records()
-                .with_prefix(""),
+            lab.node(at).directory().app_records().with_prefix(""),
             [],
             "{at}"
         );
@@ -372,7 +366,7 @@ fn nobody_changes_or_deletes_the_records_of_others() {
     lab.run(SECOND);
     let b = lab.id(1);
     let c = lab.id(2);
-    let [of_b, of_c] = [1, 2].map(|at| lab.machines[at].identity().signing.clone());
+    let [of_b, of_c] = [1, 2].map(|at| lab[at].identity.clone().signing.clone());
     let tombstone_s = Kind::AppRecord.tombstone_s().unwrap();
     for (payload, ttl_s) in [(vec![0x41, b'x'], 0), (vec![], tombstone_s)] {
         let bytes = forged(b, payload.clone(), ttl_s, &of_c);
@@ -391,8 +385,7 @@ fn nobody_changes_or_deletes_the_records_of_others() {
     });
     let key = key_of_app_record(b, &name("hub/door"), false);
     assert_eq!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()
@@ -406,21 +399,21 @@ fn nobody_changes_or_deletes_the_records_of_others() {
 #[test]
 fn a_permanent_record_is_on_disk_when_it_is_acknowledged() {
     let mut lab = Lab::new();
-    let is_written = |lab: &Lab| lab.machines[0].files.contains_key(&StateFile::AppRecords);
+    let is_written = |lab: &Lab| lab[0].disk.files.contains_key(&StateFile::AppRecords);
     put(&mut lab, 0, "hub/lease", "x", Some(60)).unwrap();
     assert!(!is_written(&lab), "a lease must not be written to disk");
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     put(&mut lab, 0, "hub/x", "x", None).unwrap();
     assert!(!is_written(&lab));
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     put(&mut lab, 0, "hub/x", "x", None).unwrap();
     assert!(
         is_written(&lab),
         "an unchanged record must be written after a failed write"
     );
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     delete(&mut lab, 0, "hub/x").unwrap();
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     lab.run(10 * SECOND);
     lab.restart(0);
     assert_eq!(seen(&lab, 0, "hub/x"), [], "a failed write is repeated");
@@ -432,8 +425,8 @@ fn find(lab: &mut Lab, at: usize, text: &str) -> Vec<(String, String)> {
         node.directory_mut().find_record(&name(text), now)
     }));
     for _ in 0..30 {
-        if lab.machines[at]
-            .node
+        if lab
+            .node(at)
             .directory()
             .app_records()
             .is_complete_for(&name(text))
@@ -457,8 +450,8 @@ fn in_a_large_network_every_node_holds_all_reservations() {
     lab.run(20 * SECOND);
     lab.restart(2);
     lab.run(20 * SECOND);
-    for machine in &lab.machines {
-        let records = machine.node.directory().app_records();
+    for node in lab.nodes() {
+        let records = node.directory().app_records();
         assert!(!records.is_complete());
         assert_eq!(records.with_prefix("replicas/").len(), names.len() - 1);
     }
@@ -476,7 +469,7 @@ fn in_a_large_network_each_node_holds_a_shard_and_looks_up_the_rest() {
     }
     lab.run(20 * SECOND);
     for at in [0, 5, 11] {
-        let records = lab.machines[at].node.directory().app_records();
+        let records = lab.node(at).directory().app_records();
         assert!(
             !records.is_complete() && records.with_prefix("").len() < machines * each,
             "{at}"
@@ -519,19 +512,19 @@ fn a_large_file_of_leases_is_replaced_rarely_and_at_the_shutdown() {
         lab.run(SECOND / 20);
     }
 
-    lab.machines[1].writes.clear();
+    lab[1].outputs.writes.clear();
     for n in 0..20 {
         put(&mut lab, 0, "app/counter", &n.to_string(), None).unwrap();
         lab.run(LEASES_DELAY);
     }
-    let writes = lab.machines[1].writes.iter();
+    let writes = lab[1].outputs.writes.iter();
     let writes = writes
         .filter(|(file, ..)| *file == StateFile::Leases)
         .count();
     assert!(writes <= 5, "{writes} writes");
 
     lab.command(1, Node::close);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     lab.run(SECOND);
     assert_eq!(seen(&lab, 1, "app/counter"), of("a", "19"));

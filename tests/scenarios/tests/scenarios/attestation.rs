@@ -53,8 +53,7 @@ fn unpublish(lab: &mut Lab, at: usize) {
 
 /// The owner of `web` and the basis of its claim, as a machine sees them.
 fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .naming()
         .zone()
         .services
@@ -64,7 +63,7 @@ fn held(lab: &Lab, at: usize) -> Option<(NodeId, OwnershipBasis)> {
 
 /// Whether all running machines see this holder.
 fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
-    let up = (0..lab.machines.len()).filter(|at| lab.machines[*at].is_up);
+    let up = (0..lab.machines().len()).filter(|at| !lab[*at].is_suspended());
     up.into_iter()
         .all(|at| held(lab, at) == Some((lab.id(holder), basis)))
 }
@@ -72,7 +71,7 @@ fn all_see(lab: &Lab, holder: usize, basis: OwnershipBasis) -> bool {
 /// The attestations that a machine holds, as signer, name and attested node. Tombstones are
 /// omitted.
 fn attestations(lab: &Lab, at: usize) -> Vec<(NodeId, Name, NodeId)> {
-    let node = &lab.machines[at].node;
+    let node = lab.node(at);
     let said = |record: &wire::Record| match record
         .content(&node.components().membership.members().id())
     {
@@ -110,7 +109,7 @@ fn an_older_member_does_not_take_an_attested_name() {
 #[test]
 fn without_an_admin_the_older_member_wins_and_is_attested_later() {
     let mut lab = lab();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Claimed));
@@ -127,7 +126,7 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(20 * SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(3 * HOUR);
     claim_anyway(&mut lab, 1);
     lab.run(2 * SECOND);
@@ -149,7 +148,7 @@ fn an_attestation_survives_its_admins_absence_and_restarts() {
     let c = lab.id(2);
     assert!((0..3).all(|at| attestations(&lab, at) == [(a, name("web"), c)]));
     lab.run(40 * SECOND);
-    (0..3).for_each(|at| lab.machines[at].is_up = false);
+    (0..3).for_each(|at| lab.pause(at));
     lab.run(60 * SECOND);
     (1..3).for_each(|at| lab.restart(at));
     lab.run(20 * SECOND);
@@ -164,7 +163,7 @@ fn an_admin_persists_its_attestations() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(6 * SECOND);
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     lab.restart(0);
     assert_eq!(attestations(&lab, 0), [(lab.id(0), name("web"), lab.id(2))]);
 }
@@ -205,7 +204,7 @@ fn an_attestation_ends_with_its_claim() {
     assert!((0..3).all(|at| attestations(&lab, at).is_empty()));
     publish(&mut lab, 2, web()).unwrap();
     lab.run(6 * SECOND);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.run(HOUR + 30 * SECOND);
     assert!((0..2).all(|at| held(&lab, at).is_none()));
     lab.run(90 * SECOND);
@@ -229,7 +228,7 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
         [(a, name("web"), c)],
         "the second admin must not attest the name again"
     );
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let db = PublishedService {
         name: name("db"),
         ..web()
@@ -251,14 +250,14 @@ fn the_second_admin_attests_while_the_first_is_offline_and_one_attestation_suffi
 fn the_older_admins_attestation_wins_after_a_partition() {
     let mut lab = lab();
     let d = add_admin(&mut lab, "d");
-    let side = [lab.machines[0].remote, lab.machines[2].remote];
-    lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
+    let side = [lab.remote(0), lab.remote(2)];
+    lab.lose(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     publish(&mut lab, 2, web()).unwrap();
     publish(&mut lab, 1, web()).unwrap();
     lab.run(20 * SECOND);
     assert_eq!(held(&lab, 0), Some((lab.id(2), OwnershipBasis::Attested)));
     assert_eq!(held(&lab, d), Some((lab.id(1), OwnershipBasis::Attested)));
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(90 * SECOND);
     assert!(
         all_see(&lab, 2, OwnershipBasis::Attested),
@@ -318,8 +317,8 @@ fn an_isolated_admin_attests_nothing() {
     let mut lab = lab();
     publish(&mut lab, 2, web()).unwrap();
     lab.run(SECOND);
-    lab.machines[0].files.remove(&StateFile::Leases);
-    lab.lose = Box::new(|_| true);
+    lab[0].disk.files.remove(&StateFile::Leases);
+    lab.lose(|_| true);
     lab.restart(0);
     lab.command(0, |node, now| {
         node.naming_mut().publish_configured(web(), now)
@@ -331,7 +330,7 @@ fn an_isolated_admin_attests_nothing() {
         Some((lab.id(0), OwnershipBasis::Claimed)),
         "the isolated admin must see only its own claim"
     );
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
     assert_eq!(attestations(&lab, 2).len(), 1);
     // The other claim was never attested, so the oldest member wins: the founder.
@@ -357,7 +356,7 @@ fn only_admins_attest() {
         labels: BTreeMap::new(),
     };
     let record = content
-        .sign_lease(lease, &lab.machines[1].identity().signing)
+        .sign_lease(lease, &lab[1].identity.clone().signing)
         .unwrap();
     let before = lab.drops(0, DropReason::Record);
     lab.command(0, |node, now| {
@@ -374,8 +373,8 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     publish(&mut lab, 1, web()).unwrap();
     lab.run(10 * SECOND);
     let key = key_of_attestation(lab.id(0), &name("web"));
-    let old = lab.machines[0]
-        .node
+    let old = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -386,15 +385,14 @@ fn a_replayed_attestation_does_not_restore_a_name() {
     // Wait until all nodes have forgotten the tombstone.
     lab.run(2 * HOUR + 60 * SECOND);
     assert!((0..4).all(|at| {
-        lab.machines[at]
-            .node
+        lab.node(at)
             .components()
             .directory
             .registry()
             .next_sequence(&key)
             == 1
     }));
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     publish(&mut lab, 2, web()).unwrap();
     lab.run(30 * SECOND);
     assert_eq!(
@@ -413,12 +411,8 @@ fn a_replayed_attestation_does_not_restore_a_name() {
         all_see(&lab, 2, OwnershipBasis::Attested),
         "the first admin must withdraw its old attestation"
     );
-    let now = lab.now;
-    let next = lab.machines[0]
-        .node
-        .components()
-        .directory
-        .next_sequence(&key, now);
+    let now = lab.now();
+    let next = lab.node(0).components().directory.next_sequence(&key, now);
     assert!(
         next > old.body().sequence,
         "the next sequence must exceed the replayed one"
@@ -431,16 +425,16 @@ fn a_returning_admin_does_not_assume_that_a_name_is_free() {
     publish(&mut lab, 2, web()).unwrap();
     lab.run(10 * SECOND);
     // The admin restarts, cut off from the owner, and meets only the rival claimant.
-    lab.machines[0].is_up = false;
-    let c = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
+    lab.pause(0);
+    let c = lab.remote(2);
+    lab.lose(move |flight| flight.from == c || flight.to == c);
     lab.run(2 * HOUR);
     publish(&mut lab, 1, web()).unwrap();
     lab.restart(0);
     lab.run(300 * SECOND);
     assert!(lab.connected(0, 1));
     assert_eq!(held(&lab, 0), Some((lab.id(1), OwnershipBasis::Claimed)));
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
     assert!(all_see(&lab, 2, OwnershipBasis::Attested));
 }

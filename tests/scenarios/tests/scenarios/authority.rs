@@ -44,8 +44,7 @@ pub(super) fn invented(model: &Claims) -> (NodeId, Decision) {
 
 /// The founder revokes a new member. Returns whether a new secret reaches all nodes.
 fn rotates(lab: &mut Lab, name: &str) -> bool {
-    let commitment =
-        |lab: &Lab, at: usize| lab.machines[at].node.components().membership.commitment();
+    let commitment = |lab: &Lab, at: usize| lab.node(at).components().membership.commitment();
     lab.enrol(name);
     let before = commitment(lab, FOUNDER);
     lab.command(FOUNDER, |node, now| node.membership_mut().revoke(name, now))
@@ -68,11 +67,7 @@ fn only_the_root_key_renames_moves_or_revokes_an_admin() {
     spread(&mut lab, revocation(machine));
 
     for at in [FOUNDER, MEMBER] {
-        let known = lab.machines[at]
-            .node
-            .membership()
-            .members()
-            .credentials(&machine);
+        let known = lab.node(at).membership().members().credentials(&machine);
         assert_eq!(known, Some(&before), "at {at}");
     }
 
@@ -97,7 +92,7 @@ fn no_admin_gives_away_the_name_or_address_of_another() {
     spread(&mut lab, invented(&founder).1);
 
     for at in [FOUNDER, MEMBER] {
-        let node = &lab.machines[at].node;
+        let node = lab.node(at);
         let named = node.naming().zone().nodes[&founder.name].node;
         assert_eq!(named, founder.node, "at {at}");
         let address = std::net::IpAddr::V4(founder.ipv4.addr());
@@ -128,11 +123,7 @@ fn a_revoked_admin_cannot_revoke_members() {
     assert!(reaches(&mut lab, FOUNDER, MEMBER) && reaches(&mut lab, MEMBER, FOUNDER));
     for at in [FOUNDER, MEMBER] {
         assert!(
-            lab.machines[at]
-                .node
-                .membership()
-                .members()
-                .is_former(&lab.id(d)),
+            lab.node(at).membership().members().is_former(&lab.id(d)),
             "revocations from its time as an admin must stand at {at}"
         );
     }
@@ -145,8 +136,8 @@ fn a_revoked_admin_cannot_permanently_expel_a_node_that_was_offline() {
     lab.run(3 * SECOND);
 
     // The member and another one receive entries only from the former admin.
-    let away = [lab.machines[MEMBER].remote, lab.machines[d].remote];
-    lab.lose = Box::new(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
+    let away = [lab.remote(MEMBER), lab.remote(d)];
+    lab.lose(move |flight| away.contains(&flight.from) || away.contains(&flight.to));
     let lie = lab.forge(ADMIN, &mut lab.ledger(ADMIN), revocation(lab.id(MEMBER)));
     lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
@@ -189,7 +180,7 @@ fn an_admin_that_has_left_admits_nobody_and_can_still_be_revoked() {
         .unwrap();
     lab.run(2 * SECOND);
     for at in [FOUNDER, MEMBER] {
-        let members = lab.machines[at].node.membership().members();
+        let members = lab.node(at).membership().members();
         assert_eq!(members.credentials(&stranger), None, "at {at}");
     }
     assert!(!lab.view(FOUNDER).problems.contains(&has_left));
@@ -239,7 +230,7 @@ fn an_admin_cannot_exhaust_policy_numbers() {
 #[test]
 fn a_member_that_was_away_for_several_epochs_catches_up() {
     let mut lab = Lab::with_two_admins();
-    lab.machines[MEMBER].is_up = false;
+    lab.pause(MEMBER);
     for name in ["d", "e", "f"] {
         lab.enrol(name);
         lab.command(FOUNDER, |node, now| node.membership_mut().revoke(name, now))
@@ -255,12 +246,12 @@ fn a_member_that_was_away_for_several_epochs_catches_up() {
 fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones() {
     for restarts in [false, true] {
         let mut lab = Lab::with_two_admins();
-        lab.machines[FOUNDER].is_up = false;
+        lab.pause(FOUNDER);
         for source in ["node:a", "node:b", "everyone"] {
             publish(&mut lab, ADMIN, &only(&[source])).unwrap();
         }
-        lab.machines[ADMIN].is_up = false;
-        lab.machines[MEMBER].is_up = false;
+        lab.pause(ADMIN);
+        lab.pause(MEMBER);
         lab.restart(FOUNDER);
         lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
             .unwrap();
@@ -280,10 +271,10 @@ fn versions_of_a_revoked_admin_that_only_one_member_saw_do_not_block_later_ones(
 fn a_restart_does_not_open_access_after_the_policys_author_is_revoked() {
     let mut lab = Lab::with_two_admins();
     publish_file(&mut lab, FOUNDER, "teams.rego", "package hopmesh").unwrap();
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
     publish(&mut lab, ADMIN, &only(&[])).unwrap();
-    lab.machines[ADMIN].is_up = false;
-    lab.machines[MEMBER].is_up = false;
+    lab.pause(ADMIN);
+    lab.pause(MEMBER);
     lab.restart(FOUNDER);
     lab.command(FOUNDER, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();

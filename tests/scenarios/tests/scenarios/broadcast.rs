@@ -61,9 +61,10 @@ fn switched_on(names: &[&str]) -> Lab {
 fn receivers(lab: &mut Lab, packet: &[u8]) -> Vec<usize> {
     lab.run(2 * SECOND);
     let mut all = vec![];
-    for (at, machine) in lab.machines.iter_mut().enumerate() {
+    for at in 0..lab.machines().len() {
         all.extend(
-            machine
+            lab[at]
+                .outputs
                 .tun
                 .drain(..)
                 .filter(|got| got == packet)
@@ -87,7 +88,7 @@ fn ask(lab: &mut Lab, from: usize, group: &str) -> Vec<usize> {
 
 /// Sends a packet like a modified member, which checks nothing.
 fn force(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
-    let (remote, session) = (lab.machines[to].remote, lab.session(from, to).unwrap());
+    let (remote, session) = (lab.remote(to), lab.session(from, to).unwrap());
     let mut bytes = [
         &[0; wire::datagram::HEADER_LENGTH],
         packet,
@@ -98,7 +99,7 @@ fn force(lab: &mut Lab, from: usize, to: usize, packet: &[u8]) {
         .seal(fastpath::session::PlaintextKind::Data, &mut bytes)
         .unwrap();
     lab.fly(crate::lab::Flight {
-        from: lab.machines[from].remote,
+        from: lab.remote(from),
         to: remote,
         bytes,
         ttl: None,
@@ -147,9 +148,9 @@ fn only_an_admin_switches_it_on_and_every_other_member_gets_one_copy() {
         [2],
         "a receiver must not pass a copy on"
     );
-    assert!(lab.machines[1].host_routes.carries_broadcast);
+    assert!(lab[1].outputs.host_routes.carries_broadcast);
     switch(&mut lab, false);
-    assert!(!lab.machines[1].host_routes.carries_broadcast);
+    assert!(!lab[1].outputs.host_routes.carries_broadcast);
     assert_refused(&mut lab, 1, 2, &packet);
     let sentences = log::sentences(&log::log(&lab, 2)).join("\n");
     assert!(
@@ -203,7 +204,7 @@ fn only_the_own_address_of_a_node_may_be_the_source() {
         assert_refused(&mut lab, 1, 0, &udp(source, ip(SSDP), [1, 2]));
     }
     let mut packet = query(&lab, 1, SSDP);
-    let tables = &lab.machines[1].tables;
+    let tables = lab.tables(1);
     let of_guest = outbound(
         tables,
         Port::Guest(0),
@@ -387,7 +388,7 @@ fn each_segment_of_a_superpacket_counts_for_the_rate() {
         segments,
         ..Offload::NONE
     };
-    let tables = &lab.machines[1].tables;
+    let tables = lab.tables(1);
     let mut batches = SegmentBatches::new();
     let outcomes = (0..10).map(|_| {
         outbound(
@@ -454,7 +455,7 @@ fn public_members_neither_send_nor_receive() {
 #[test]
 fn offline_members_get_no_copy() {
     let mut lab = switched_on(&["b", "c", "d"]);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.run(120 * SECOND);
     assert_eq!(ask(&mut lab, 0, SSDP), [1, 3]);
 }
@@ -463,7 +464,7 @@ fn offline_members_get_no_copy() {
 fn a_broadcast_opens_the_sessions_that_a_larger_network_lacks() {
     let mut lab = machines::large();
     switch(&mut lab, true);
-    let last = lab.machines.len() - 1;
+    let last = lab.machines().len() - 1;
     assert!(
         (0..last).any(|other| !lab.connected(last, other)),
         "some sessions must be closed"

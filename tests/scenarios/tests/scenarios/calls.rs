@@ -34,7 +34,7 @@ fn moved() -> (Lab, Invite) {
 /// Each machine receives only from addresses to which it has sent something.
 fn behind_nats(lab: &mut Lab) {
     let mut open: BTreeSet<(Remote, Remote)> = BTreeSet::new();
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         open.insert((flight.from, flight.to));
         !open.contains(&(flight.to, flight.from))
     });
@@ -43,10 +43,11 @@ fn behind_nats(lab: &mut Lab) {
 /// Gives an applicant a DHT, which has not answered yet.
 fn offer_dht(lab: &mut Lab, applicant: usize) {
     let params = RendezvousParams {
-        local: Vec::from_iter(lab.applicants[applicant].remote.candidate()),
+        local: Vec::from_iter(lab.remote(applicant).candidate()),
         unix_s: UNIX_S,
     };
-    lab.ask_applicant(applicant, |it, now| it.handle_rendezvous(params, now));
+    lab.world
+        .with_joiner(applicant, |it, now| it.handle_rendezvous(params, now));
 }
 
 /// Starts an applicant that is in the DHT.
@@ -54,7 +55,8 @@ fn apply(lab: &mut Lab, invite: &Invite) -> usize {
     let applicant = lab.apply(invite, "new");
     offer_dht(lab, applicant);
     let event = DhtEvent::State(entered());
-    lab.ask_applicant(applicant, |it, now| it.handle_dht(event, now));
+    lab.world
+        .with_joiner(applicant, |it, now| it.handle_dht(event, now));
     applicant
 }
 
@@ -86,9 +88,9 @@ fn leave(lab: &mut Lab, invite: &Invite, call: &Call, by: &Identity, key: &SealK
         slot(lab, invite),
         call.seal(&invite.network, &by.signing, key, [4; 12]),
     );
-    lab.machines[0].dht.clear();
+    lab[0].outputs.dht.clear();
     tell(lab, 0, DhtEvent::Value { seed, bytes });
-    written(&lab.machines[0].dht, invite, key)
+    written(&lab[0].outputs.dht, invite, key)
 }
 
 fn written(requests: &[DhtRequest], invite: &Invite, key: &SealKey) -> Vec<Call> {
@@ -104,7 +106,7 @@ fn written(requests: &[DhtRequest], invite: &Invite, key: &SealKey) -> Vec<Call>
 /// The number of datagrams to [`STRANGER`] within this time.
 fn knocks_within(lab: &mut Lab, time: Duration) -> usize {
     lab.run(time);
-    let targets = std::mem::take(&mut lab.sent).into_iter();
+    let targets = lab.take_sent().into_iter();
     let targets = targets.filter_map(|flight| flight.to.address());
     targets.filter(|to| to.ip() == STRANGER).count()
 }
@@ -132,7 +134,7 @@ fn one_member_stands_in_for_an_issuer_that_is_off() {
     };
     lab.run(SECOND);
     lab.command(0, |node, now| node.close(now));
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let mut store = Store::default();
     store.run(&mut lab, 20);
 
@@ -151,13 +153,13 @@ fn a_joiner_says_how_far_it_has_got() {
     let unanswered = apply(&mut lab, &invite);
     lab.run(ENROLMENT_TIMEOUT + SECOND);
     assert_eq!(lab.refusal_of(without_dht), JoinError::NoAnswer);
-    assert!(lab.applicants[without_dht].dht.is_empty());
-    assert!(lab.applicants[unanswered].outcome.is_none());
+    assert!(lab[without_dht].outputs.dht.is_empty());
+    assert!(lab[unanswered].joined.is_none());
     lab.run(RENDEZVOUS_TIMEOUT - ENROLMENT_TIMEOUT);
     assert_eq!(lab.refusal_of(unanswered), JoinError::NoRendezvous);
 
-    lab.lose = Box::new(|_| true);
-    lab.applicants[unanswered].dht.clear();
+    lab.lose(|_| true);
+    lab[unanswered].outputs.dht.clear();
     let cut_off = apply(&mut lab, &invite);
     Store::default().run(&mut lab, RENDEZVOUS_TIMEOUT.as_secs() as u32 + 1);
     assert_eq!(lab.refusal_of(cut_off), JoinError::NoPath);
@@ -166,7 +168,7 @@ fn a_joiner_says_how_far_it_has_got() {
 #[test]
 fn why_says_that_a_whole_call_has_had_no_answer() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(60 * SECOND);
     enter_dht(&mut lab);
 
@@ -176,7 +178,7 @@ fn why_says_that_a_whole_call_has_had_no_answer() {
         (20 * CALL_TIME, true),
     ] {
         lab.run(time);
-        let why = lab.machines[0].node.peering().why(&lab.id(1), lab.now);
+        let why = lab.node(0).peering().why(&lab.id(1), lab.now());
         let reason = why.unwrap().reason.to_string();
         assert_eq!(
             reason.contains("nor through the DHT"),
@@ -211,7 +213,7 @@ fn only_members_and_holders_of_open_invites_learn_our_addresses() {
         .unwrap();
     lab.run(2 * ENROLMENT_LIFE);
 
-    let [own, member, former] = [0, 1, 2].map(|at| lab.machines[at].identity());
+    let [own, member, former] = [0, 1, 2].map(|at| lab[at].identity.clone());
     let stranger = Identity::generate([9; 32]);
     let pairwise = |it: &Identity| {
         let shared = it.noise.diffie_hellman(&own.noise_key().0.into());
@@ -296,7 +298,7 @@ fn a_flood_of_calls_gets_few_answers_and_no_knocks_into_the_mesh() {
 
     lab.run(MEETING_TIME);
     let into_mesh = Remote::udp(inside.socket_address());
-    assert!(lab.sent.iter().all(|flight| flight.to != into_mesh));
+    assert!(lab.sent().iter().all(|flight| flight.to != into_mesh));
     assert!((1..500).contains(&knocks_within(&mut lab, SECOND)));
 }
 
@@ -306,10 +308,10 @@ fn a_joiner_follows_only_its_issuers_answer_to_its_own_call() {
     let applicant = apply(&mut lab, &invite);
     lab.run(4 * SECOND);
     let key = call::key(&invite.secret[..]);
-    let call = written(&lab.applicants[applicant].dht, &invite, &key).remove(0);
-    assert_eq!(call.node, lab.identity_of(applicant).node());
+    let call = written(&lab[applicant].outputs.dht, &invite, &key).remove(0);
+    assert_eq!(call.node, lab[applicant].identity.clone().node());
 
-    let (issuer, stranger) = (lab.machines[0].identity(), Identity::generate([9; 32]));
+    let (issuer, stranger) = (lab[0].identity.clone(), Identity::generate([9; 32]));
     for (by, answers, is_followed) in [
         (&issuer, None, false),
         (&issuer, Some(call.id ^ 1), false),
@@ -324,7 +326,8 @@ fn a_joiner_follows_only_its_issuers_answer_to_its_own_call() {
             seed: slot(&lab, &invite),
             bytes: answer.seal(&invite.network, &by.signing, &key, [6; 12]),
         };
-        lab.ask_applicant(applicant, |it, now| it.handle_dht(event, now));
+        lab.world
+            .with_joiner(applicant, |it, now| it.handle_dht(event, now));
         assert_eq!(
             knocks_within(&mut lab, SECOND) > 0,
             is_followed,

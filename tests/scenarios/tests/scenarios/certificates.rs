@@ -26,7 +26,7 @@ fn name(text: &str) -> Name {
 
 /// Does what the daemon does after it has created the Node.
 fn start(lab: &mut Lab, at: usize) {
-    let saved = lab.machines[at].files.get(&StateFile::Certificates);
+    let saved = lab[at].disk.files.get(&StateFile::Certificates);
     let saved = saved
         .map(|bytes| wire::cbor::decode(bytes).unwrap())
         .unwrap_or_default();
@@ -37,7 +37,7 @@ fn start(lab: &mut Lab, at: usize) {
 }
 
 fn started(mut lab: Lab) -> Lab {
-    (0..lab.machines.len()).for_each(|at| start(&mut lab, at));
+    (0..lab.machines().len()).for_each(|at| start(&mut lab, at));
     lab.run(5 * SECOND);
     lab
 }
@@ -55,26 +55,25 @@ fn serve(lab: &mut Lab, at: usize, service: PublishedService) {
 
 /// Moves all clocks to this day after the start, and waits for the next review.
 fn advance_to(lab: &mut Lab, day: u64) {
-    (0..lab.machines.len()).for_each(|at| lab.set_clock(at, (day * DAY_S) as i64));
+    (0..lab.machines().len()).for_each(|at| lab.set_clock(at, (day * DAY_S) as i64));
     lab.run(620 * SECOND);
 }
 
 fn days_left(lab: &Lab, at: usize, label: &str) -> Result<u64, CertificateError> {
-    let node = &lab.machines[at].node;
-    let certificate = node.certificates().certificate(&name(label), lab.now)?;
-    Ok(certificate.expires_s / DAY_S - node.membership().clock().network_s(lab.now) / DAY_S)
+    let node = lab.node(at);
+    let certificate = node.certificates().certificate(&name(label), lab.now())?;
+    Ok(certificate.expires_s / DAY_S - node.membership().clock().network_s(lab.now()) / DAY_S)
 }
 
 fn intermediate_days_left(lab: &Lab, at: usize) -> u32 {
-    let node = &lab.machines[at].node;
-    node.certificates().intermediate_days_left(lab.now)
+    let node = lab.node(at);
+    node.certificates().intermediate_days_left(lab.now())
 }
 
 fn problems(lab: &Lab, at: usize) -> String {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .certificates()
-        .certificate_problems(lab.now)
+        .certificate_problems(lab.now())
         .iter()
         .map(ToString::to_string)
         .collect()
@@ -90,18 +89,15 @@ fn send(lab: &mut Lab, from: usize, to: usize, message: CertificateMessage) {
 /// Sends a request to the founder that an honest node might not send. Returns whether the answer is
 /// long enough for a certificate.
 fn is_granted(lab: &mut Lab, from: usize, subject: Subject) -> bool {
-    let zone = lab.machines[0]
-        .node
-        .certificates()
-        .certificate_zone()
-        .to_owned();
+    let zone = lab.node(0).certificates().certificate_zone().to_owned();
     let requester = lab.id(from);
-    let founder = &mut lab.machines[0].node;
+    let now = lab.now();
+    let founder = lab.node_mut(0);
     let before = founder.peering().sent().bytes;
     founder.consume_certificate(
         requester,
         CertificateMessage::Request { zone, subject },
-        lab.now,
+        now,
     );
     founder.peering().sent().bytes - before > 300
 }
@@ -112,7 +108,8 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
     serve(&mut lab, 1, web());
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     assert!(
-        lab.machines[1]
+        lab[1]
+            .outputs
             .events
             .contains(&Event::Certified(name("web")))
     );
@@ -124,7 +121,7 @@ fn only_the_owner_of_a_name_gets_its_certificate() {
         refused,
         Err(CertificateError::NotOwn(name("web").to_string()))
     );
-    let key = Key::of_admin(&lab.machines[2].identity.signing, ZONE).public();
+    let key = Key::of_admin(&lab[2].identity.signing, ZONE).public();
     assert!(is_granted(&mut lab, 2, Subject::Name(name("c"), key)));
     for other in ["web", "a", "b", "unused"] {
         assert!(
@@ -160,18 +157,14 @@ fn a_public_member_gets_no_certificate() {
         node.certificates_mut().request_certificate(&own, now)
     });
     assert_eq!(refused, Err(CertificateError::NotAdmitted));
-    let key = Key::of_admin(&lab.machines[1].identity.signing, ZONE).public();
+    let key = Key::of_admin(&lab[1].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, 1, Subject::Name(own, key)));
     lab.command(1, |node, now| {
         node.certificates_mut().request_authority(now)
     });
     lab.run(SECOND);
     assert!(
-        lab.machines[1]
-            .node
-            .certificates()
-            .authority(lab.now)
-            .is_ok(),
+        lab.node(1).certificates().authority(lab.now()).is_ok(),
         "it may still trust the network's services"
     );
 }
@@ -183,7 +176,7 @@ fn an_ephemeral_member_gets_short_certificates_without_an_attestation() {
     let mut lab = started(lab);
     serve(&mut lab, runner, web());
     assert_eq!(days_left(&lab, runner, "web"), Ok(29));
-    let key = Key::of_admin(&lab.machines[runner].identity.signing, ZONE).public();
+    let key = Key::of_admin(&lab[runner].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, runner, Subject::Name(name("b"), key)));
 }
 
@@ -197,7 +190,7 @@ fn a_founder_without_peers_certifies_its_own_names() {
 #[test]
 fn an_admin_certifies_for_weeks_and_the_root_key_for_a_year() {
     let mut lab = started(Lab::with_two_admins());
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     restart(&mut lab, 1);
     serve(&mut lab, 2, web());
     assert_eq!(days_left(&lab, 2, "web"), Ok(29));
@@ -236,9 +229,9 @@ fn no_intermediate_of_a_former_admin_lasts_beyond_weeks() {
     for at in [0, 1] {
         assert_eq!(intermediate_days_left(&lab, at), 29);
     }
-    let key = Key::of_admin(&lab.machines[1].identity.signing, ZONE).public();
+    let key = Key::of_admin(&lab[1].identity.signing, ZONE).public();
     assert!(!is_granted(&mut lab, 1, Subject::Admin(key)));
-    let certificates = lab.machines[1].node.certificates();
+    let certificates = lab.node(1).certificates();
     let [_, intermediate] = certificates.latest_certificate(&name("web")).unwrap().chain;
     assert!(!intermediate.windows(key.len()).any(|it| it == &key[..]));
 }
@@ -257,10 +250,10 @@ fn a_network_can_let_admins_certify_for_years_without_the_root_key() {
     assert!(matches!(shortened, Err(CommandError::AdminDays { .. })));
     lab.run(5 * SECOND);
 
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     serve(&mut lab, 2, web());
     let key = |lab: &Lab| {
-        let certificates = lab.machines[2].node.certificates();
+        let certificates = lab.node(2).certificates();
         certificates.latest_certificate(&name("web")).unwrap().key
     };
     let first = key(&lab);
@@ -280,15 +273,15 @@ fn a_network_can_let_admins_certify_for_years_without_the_root_key() {
 fn a_replaced_ca_reaches_every_machine_and_never_returns() {
     let mut lab = started(Lab::with_two_admins());
     serve(&mut lab, 2, web());
-    let authority = |lab: &Lab, at: usize| lab.machines[at].node.certificates().authority(lab.now);
+    let authority = |lab: &Lab, at: usize| lab.node(at).certificates().authority(lab.now());
     let chain = |lab: &Lab| {
-        let certificates = lab.machines[2].node.certificates();
+        let certificates = lab.node(2).certificates();
         certificates.latest_certificate(&name("web")).unwrap().chain
     };
     let (old, old_chain) = (authority(&lab, 0), chain(&lab));
-    let root = lab.machines[0].network().root.clone().unwrap();
+    let root = lab.network(0).root.clone().unwrap();
 
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.command(0, |node, now| {
         node.certificates_mut().replace_authority(None, now)
     })
@@ -298,13 +291,13 @@ fn a_replaced_ca_reaches_every_machine_and_never_returns() {
     assert!(new.is_ok() && new != old);
 
     // A server that was off gets its certificate from an admin.
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     restart(&mut lab, 2);
     assert_eq!(authority(&lab, 2), new);
     assert_ne!(chain(&lab), old_chain);
     assert_eq!(days_left(&lab, 2, "web"), Ok(29));
 
-    lab.machines[2].files.remove(&StateFile::Certificates);
+    lab[2].disk.files.remove(&StateFile::Certificates);
     lab.restart(2);
     start(&mut lab, 2);
     let replayed = CertificateMessage::Issued {
@@ -369,7 +362,7 @@ fn a_lent_root_key_gives_the_connected_servers_certificates_for_a_year() {
 #[test]
 fn a_missing_certificate_is_no_problem_while_its_first_request_is_under_way() {
     let mut lab = started(Lab::with(&["b"]));
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     publish(&mut lab, 1, web().with_https(443).unwrap()).unwrap();
 
     lab.run(SECOND);
@@ -383,7 +376,7 @@ fn a_missing_certificate_is_no_problem_while_its_first_request_is_under_way() {
 #[test]
 fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
     let mut lab = started(Lab::with(&["b"]));
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(300 * SECOND);
     serve(&mut lab, 1, web());
     lab.run(900 * SECOND);
@@ -394,7 +387,7 @@ fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
     );
     restart(&mut lab, 0);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     restart(&mut lab, 1);
     assert_eq!(days_left(&lab, 1, "web"), Ok(364));
     advance_to(&mut lab, 310);
@@ -408,7 +401,7 @@ fn a_certificate_arrives_when_an_admin_returns_and_survives_a_restart() {
 #[test]
 fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
     let mut lab = Lab::with_two_admins();
-    let forged = x509::derive_authority(&lab.machines[1].identity.signing, ZONE, 0).unwrap();
+    let forged = x509::derive_authority(&lab[1].identity.signing, ZONE, 0).unwrap();
     start(&mut lab, 2);
     send(
         &mut lab,
@@ -421,45 +414,35 @@ fn the_ca_spreads_without_an_admin_and_only_the_root_key_can_make_it() {
         },
     );
     lab.run(SECOND);
-    assert!(
-        lab.machines[2]
-            .node
-            .certificates()
-            .authority(lab.now)
-            .is_err()
-    );
+    assert!(lab.node(2).certificates().authority(lab.now()).is_err());
     start(&mut lab, 0);
     lab.run(10 * SECOND);
-    let genuine = lab.machines[0]
-        .node
-        .certificates()
-        .authority(lab.now)
-        .unwrap();
+    let genuine = lab.node(0).certificates().authority(lab.now()).unwrap();
     let copies = lab
         .command(0, |node, now| {
             node.membership_mut().recovery_keys(None, now)
         })
         .unwrap();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     start(&mut lab, 1);
     lab.run(SECOND);
     assert_eq!(
-        lab.machines[1].node.certificates().authority(lab.now),
+        lab.node(1).certificates().authority(lab.now()),
         Ok(genuine.clone())
     );
 
-    lab.machines[1].is_up = false;
-    lab.machines[2].files.remove(&StateFile::Certificates);
+    lab.pause(1);
+    lab[2].disk.files.remove(&StateFile::Certificates);
     restart(&mut lab, 2);
     assert_eq!(
-        lab.machines[2].node.certificates().authority(lab.now),
+        lab.node(2).certificates().authority(lab.now()),
         Err(CertificateError::NoAdmin)
     );
     lab.command(2, |node, now| node.membership_mut().recover(&copies, now))
         .unwrap();
     lab.run(SECOND);
     assert_eq!(
-        lab.machines[2].node.certificates().authority(lab.now),
+        lab.node(2).certificates().authority(lab.now()),
         Ok(genuine),
         "recovery must give the same certificate"
     );
@@ -475,7 +458,7 @@ fn another_suffix_is_explained() {
     lab.run(SECOND);
     assert_eq!(days_left(&lab, 1, "web"), Err(CertificateError::OtherZone));
     assert_eq!(
-        lab.machines[1].node.certificates().authority(lab.now),
+        lab.node(1).certificates().authority(lab.now()),
         Err(CertificateError::OtherZone)
     );
 }
@@ -501,7 +484,7 @@ fn a_flood_of_requests_is_limited() {
 #[test]
 fn an_admin_certifies_names_in_other_shards() {
     let mut lab = started(crate::sharding::crowded());
-    let known = lab.machines[0].node.naming().zone().known;
+    let known = lab.node(0).naming().zone().known;
     let is_elsewhere = |label: &String| !known.covers(wire::ShardKey::of_name(label));
     let label = (0..100)
         .map(|n| format!("web{n}"))

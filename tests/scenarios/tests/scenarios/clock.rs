@@ -32,7 +32,7 @@ fn with_each_wrong_clock(others: &[&str], test: impl Fn(&mut Lab, usize)) {
     {
         println!("the clock of machine {wrong} is {ahead_s} s ahead");
         let mut lab = Lab::with(others);
-        lab.machines[wrong].is_up = false;
+        lab.pause(wrong);
         lab.set_clock(wrong, ahead_s);
         lab.restart(wrong);
         lab.run(3 * SECOND);
@@ -98,7 +98,7 @@ fn policies_and_revocations_apply_whatever_the_clocks_show() {
 #[test]
 fn members_stay_connected_for_years_without_an_admin() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     for at in [0, 1, 2] {
         lab.set_clock(at, 10 * YEAR_S);
     }
@@ -115,7 +115,7 @@ fn members_stay_connected_for_years_without_an_admin() {
 #[test]
 fn a_refused_node_sends_at_most_one_initiation_per_second() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].revisions = range(10, 11);
+    lab[1].revisions = range(10, 11);
     lab.restart(1);
     // Both a beacon and a waiting packet bring the next initiation forward.
     for at in [0, 1] {
@@ -129,15 +129,15 @@ fn a_refused_node_sends_at_most_one_initiation_per_second() {
             )
         });
     }
-    lab.sent.clear();
+    lab.forget_sent();
     for _ in 0..200 {
         lab.send(1, 0, b"hello");
         lab.run(SECOND / 20);
     }
     let is_initiation = |bytes: &[u8]| bytes.len() == wire::datagram::INITIATION_LENGTH;
-    let from = lab.machines[1].remote;
+    let from = lab.remote(1);
     let count = lab
-        .sent
+        .sent()
         .iter()
         .filter(|flight| flight.from == from && is_initiation(&flight.bytes))
         .count();
@@ -149,13 +149,13 @@ fn nodes_with_different_dates_and_new_addresses_meet_through_the_dht() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
     // It also misses a new network secret.
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.enrol("c");
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(2 * EPOCH_PAUSE);
     for at in [0, 1] {
-        lab.machines[at].is_up = false;
+        lab.pause(at);
         lab.carry(at, 100 + at);
     }
     lab.set_clock(1, -400 * DAY_S);
@@ -215,7 +215,7 @@ fn members_cannot_revive_an_invite_by_outvoting_the_clock_of_its_admin() {
     lab.set_clock(0, 2 * HOUR_S);
     lab.run(3 * SECOND);
     assert!(
-        lab.machines[0].node.membership().clock().network_s(lab.now) < invite.expires_s,
+        lab.node(0).membership().clock().network_s(lab.now()) < invite.expires_s,
         "the admin is outvoted"
     );
     let late = lab.apply(&invite, "late");
@@ -231,7 +231,7 @@ fn one_member_cannot_change_the_time_of_an_admin() {
     let mut lab = Lab::with(&["b"]);
     lab.set_clock(1, YEAR_S);
     lab.run(10 * SECOND);
-    assert!(lab.machines[0].node.membership().clock().network_s(lab.now) < UNIX_S + 60);
+    assert!(lab.node(0).membership().clock().network_s(lab.now()) < UNIX_S + 60);
 }
 
 #[test]

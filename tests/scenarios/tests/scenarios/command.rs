@@ -1,6 +1,6 @@
 //! Operators' commands, and the reasons for rejecting them.
 
-use crate::lab::{Lab, any_member};
+use crate::lab::{LATENCY, Lab, any_member};
 use component::limits::PINGS_MAX;
 use component::{CommandError, Event, Selected};
 use keys::Identity;
@@ -35,7 +35,7 @@ fn the_next_joiner_does_not_get_the_address_of_a_revoked_machine() {
         .unwrap();
     lab.run(3 * SECOND);
     let next = lab.enrol("d");
-    let claims = lab.machines[next].node.membership().claims();
+    let claims = lab.node(next).membership().claims();
     assert_eq!(IpAddr::from(claims.ipv4.addr()), address("10.7.0.4"));
 }
 
@@ -140,8 +140,8 @@ fn only_the_root_revokes_an_admin_and_its_invitees_stay() {
 fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
     let mut lab = Lab::with_two_admins();
     let before = lab.mesh(2)[0];
-    let founder = lab.machines[0].remote;
-    lab.lose = Box::new(move |flight| flight.from == founder || flight.to == founder);
+    let founder = lab.remote(0);
+    lab.lose(move |flight| flight.from == founder || flight.to == founder);
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.command(1, |node, now| {
@@ -154,7 +154,7 @@ fn signatures_of_an_admin_unaware_of_its_revocation_are_undone() {
         address("10.7.0.99"),
         "c must accept the assignment during the partition"
     );
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
     assert!(lab.view(1).is_revoked && lab.connected(0, 2) && lab.connected(2, 0));
     assert_eq!(lab.mesh(2)[0], before);
@@ -175,12 +175,11 @@ fn a_leaving_node_is_removed_everywhere() {
     lab.command(1, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.machines[1].events.last(), Some(&Event::SelfRevoked));
+    assert_eq!(lab[1].outputs.events.last(), Some(&Event::SelfRevoked));
     for at in [0, 2] {
         assert!(!lab.connected(at, 1));
         assert!(
-            lab.machines[at]
-                .tables
+            lab.tables(at)
                 .routes
                 .table
                 .lookup(address("10.7.0.2"))
@@ -301,36 +300,36 @@ fn a_ping_measures_the_round_trip_or_times_out() {
         .unwrap();
     lab.run(SECOND / 10);
     assert_eq!(
-        lab.machines[0].pings,
-        [(ticket, Some((2 * lab.latency, lab.machines[1].remote)))]
+        lab[0].outputs.pings,
+        [(ticket, Some((2 * LATENCY, lab.remote(1))))]
     );
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     let (ticket, _) = lab
         .command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
         .unwrap();
     lab.run(SECOND - SECOND / 100);
-    assert_eq!(lab.machines[0].pings.len(), 1);
+    assert_eq!(lab[0].outputs.pings.len(), 1);
     lab.run(SECOND / 50);
-    assert_eq!(lab.machines[0].pings[1], (ticket, None));
+    assert_eq!(lab[0].outputs.pings[1], (ticket, None));
 }
 
 #[test]
 fn a_ping_waits_for_the_session() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(200 * SECOND);
-    lab.machines[1].is_up = true;
+    lab.unpause(1);
     assert!(!lab.connected(0, 1));
     let (ticket, _) = lab
         .command(0, |node, now| node.peering_mut().ping("b", 2 * SECOND, now))
         .unwrap();
     lab.run(SECOND);
-    let [(done, Some((round_trip, _)))] = lab.machines[0].pings[..] else {
-        panic!("{:?}", lab.machines[0].pings)
+    let [(done, Some((round_trip, _)))] = lab[0].outputs.pings[..] else {
+        panic!("{:?}", lab[0].outputs.pings)
     };
     assert_eq!(
         (done, round_trip),
-        (ticket, 2 * lab.latency),
+        (ticket, 2 * LATENCY),
         "the round trip must exclude the wait for the session"
     );
 }
@@ -338,7 +337,7 @@ fn a_ping_waits_for_the_session() {
 #[test]
 fn pings_have_a_limit() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     for _ in 0..PINGS_MAX {
         lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
             .unwrap();
@@ -348,7 +347,7 @@ fn pings_have_a_limit() {
         Err(CommandError::TooManyPings)
     );
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[0].pings.len(), PINGS_MAX);
+    assert_eq!(lab[0].outputs.pings.len(), PINGS_MAX);
     assert!(
         lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now))
             .is_ok()

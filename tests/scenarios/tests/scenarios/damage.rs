@@ -17,7 +17,7 @@ const STOLEN: usize = 2;
 /// were off. They still are. Also returns the number of entries before these two decisions.
 fn after_a_revocation(off: &[usize]) -> (Lab, usize) {
     let mut lab = Lab::with(&["server", "stolen"]);
-    off.iter().for_each(|at| lab.machines[*at].is_up = false);
+    off.iter().for_each(|at| lab.pause(*at));
     let before = lab.ledger(FOUNDER).len() as usize;
 
     let name = "nas".parse().unwrap();
@@ -44,7 +44,7 @@ fn lose_entry(lab: &mut Lab, at: usize, index: usize) {
     entries.remove(index);
 
     let salvaged = StoredLedger::salvage(entries, &ledger.scope().network());
-    let files = &mut lab.machines[at].files;
+    let files = &mut lab[at].disk.files;
     files.insert(StateFile::Ledger, salvaged.into_bytes());
     lab.restart(at);
 }
@@ -103,14 +103,14 @@ fn a_member_stays_closed_until_it_has_read_the_ledger_of_every_admin() {
     let mut lab = Lab::with(&["nas"]);
     lab.enrol_admin("stolen");
     lab.run(SETTLE);
-    lab.machines[STOLEN].is_up = false;
+    lab.pause(STOLEN);
     let known_to_the_thief = lab.ledger(STOLEN).stored().into_bytes();
     revoke(&mut lab).unwrap();
     lab.run(SETTLE);
 
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
     let salvaged = StoredLedger::salvage([known_to_the_thief], &lab.ledger(NAS).scope().network());
-    let files = &mut lab.machines[NAS].files;
+    let files = &mut lab[NAS].disk.files;
     files.insert(StateFile::Ledger, salvaged.into_bytes());
     lab.restart(NAS);
     lab.restart(STOLEN);
@@ -140,20 +140,14 @@ fn an_invite_from_before_the_damage_admits_no_machine() {
 
     dismiss_damage(&mut lab);
     assert_eq!(lab.ledger(FOUNDER).unspent_invites().count(), 0);
-    assert!(
-        lab.machines[FOUNDER]
-            .node
-            .membership()
-            .select("stranger")
-            .is_err()
-    );
+    assert!(lab.node(FOUNDER).membership().select("stranger").is_err());
 }
 
 #[test]
 fn the_root_key_revokes_if_its_holder_has_no_room_left() {
     let mut lab = Lab::with(&["nas", "stolen"]);
-    lab.machines[NAS].is_up = false;
-    lab.machines[STOLEN].is_up = false;
+    lab.pause(NAS);
+    lab.pause(STOLEN);
 
     // An earlier version has kept no reserve. Removals may use it, so they fill it here.
     let mut ledger = lab.ledger(FOUNDER);
@@ -165,16 +159,16 @@ fn the_root_key_revokes_if_its_holder_has_no_room_left() {
             },
             through: None,
         };
-        let key = &lab.machines[FOUNDER].identity.signing;
+        let key = &lab[FOUNDER].identity.signing;
         while ledger.write(&statement, key, lab.unix_s()).is_ok() {}
     }
-    let files = &mut lab.machines[FOUNDER].files;
+    let files = &mut lab[FOUNDER].disk.files;
     files.insert(StateFile::Ledger, ledger.stored().into_bytes());
     lab.restart(FOUNDER);
-    let epoch = lab.machines[FOUNDER].node.membership().epoch();
+    let epoch = lab.node(FOUNDER).membership().epoch();
 
     revoke(&mut lab).unwrap();
     lab.run(SETTLE);
     assert!(lab.ledger(FOUNDER).is_removed(&lab.id(STOLEN)));
-    assert_eq!(lab.machines[FOUNDER].node.membership().epoch(), epoch + 1);
+    assert_eq!(lab.node(FOUNDER).membership().epoch(), epoch + 1);
 }

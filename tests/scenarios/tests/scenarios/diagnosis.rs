@@ -1,4 +1,4 @@
-use crate::lab::Lab;
+use crate::lab::{LATENCY, Lab};
 use overlay::{Ipv6View, PathView, Reach};
 use std::time::Duration;
 use wire::{Candidate, NodeId};
@@ -8,27 +8,20 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn a_connected_peer_is_direct_and_needs_no_advice() {
     let lab = Lab::with(&["b"]);
-    let remote = lab.machines[1].remote;
+    let remote = lab.remote(1);
     let path = PathView::Direct { remote };
     assert_eq!(lab.peer(0, 1).unwrap().path, path);
-    let why = lab.machines[0]
-        .node
-        .peering()
-        .why(&lab.id(1), lab.now)
-        .unwrap();
+    let why = lab.node(0).peering().why(&lab.id(1), lab.now()).unwrap();
     assert_eq!((why.name.as_str(), &why.path), ("b", &path));
     assert_eq!(
         (&*why.reason.to_string(), why.advice.len(), why.next_try),
         ("the path is direct", 0, None)
     );
-    assert_eq!(why.round_trip, Some(2 * lab.latency));
+    assert_eq!(why.round_trip, Some(2 * LATENCY));
     assert_eq!(why.attempts, []);
-    let netcheck = lab.machines[0].node.peering().netcheck(lab.now);
+    let netcheck = lab.node(0).peering().netcheck(lab.now());
     assert_eq!(netcheck.udp, Reach::Works);
-    assert_eq!(
-        netcheck.candidates,
-        [lab.machines[0].remote.candidate().unwrap()]
-    );
+    assert_eq!(netcheck.candidates, [lab.remote(0).candidate().unwrap()]);
     assert_eq!(
         (netcheck.tcp, netcheck.ipv6),
         (Reach::Unknown, Ipv6View::default())
@@ -38,14 +31,10 @@ fn a_connected_peer_is_direct_and_needs_no_advice() {
 #[test]
 fn a_silent_peer_shows_its_attempts_and_next_retry() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(60 * SECOND);
     assert_eq!(lab.peer(0, 1).unwrap().path, PathView::None);
-    let why = lab.machines[0]
-        .node
-        .peering()
-        .why(&lab.id(1), lab.now)
-        .unwrap();
+    let why = lab.node(0).peering().why(&lab.id(1), lab.now()).unwrap();
     assert_eq!(
         why.reason.to_string(),
         "b does not answer at its only known address"
@@ -65,7 +54,7 @@ fn a_silent_peer_shows_its_attempts_and_next_retry() {
         why.next_try
     );
     assert_eq!(
-        lab.machines[0].node.peering().netcheck(lab.now).udp,
+        lab.node(0).peering().netcheck(lab.now()).udp,
         Reach::Unknown,
         "a silent peer must not imply that UDP is blocked"
     );
@@ -74,17 +63,13 @@ fn a_silent_peer_shows_its_attempts_and_next_retry() {
 #[test]
 fn why_excludes_unknown_nodes_and_ourselves_and_revoked_nodes_have_no_retry() {
     let mut lab = Lab::with(&["b"]);
-    let node = &lab.machines[0].node;
-    assert_eq!(node.peering().why(&lab.id(0), lab.now), None);
-    assert_eq!(node.peering().why(&NodeId([9; 32]), lab.now), None);
+    let node = lab.node(0);
+    assert_eq!(node.peering().why(&lab.id(0), lab.now()), None);
+    assert_eq!(node.peering().why(&NodeId([9; 32]), lab.now()), None);
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(SECOND);
-    let why = lab.machines[0]
-        .node
-        .peering()
-        .why(&lab.id(1), lab.now)
-        .unwrap();
+    let why = lab.node(0).peering().why(&lab.id(1), lab.now()).unwrap();
     assert_eq!(
         (&*why.reason.to_string(), why.next_try),
         ("b was removed from the network", None)
@@ -103,7 +88,7 @@ fn only_a_global_ipv6_address_counts_in_netcheck() {
         lab.command(0, |node, now| {
             node.peering_mut().handle_candidates(candidates, now)
         });
-        let ipv6 = lab.machines[0].node.peering().netcheck(lab.now).ipv6;
+        let ipv6 = lab.node(0).peering().netcheck(lab.now()).ipv6;
         assert_eq!(
             (ipv6.has_address, ipv6.reach),
             (is_global, Reach::Unknown),

@@ -35,7 +35,7 @@ fn stage(flight: &Flight) -> Option<AddressRecordStage> {
 }
 
 fn count(lab: &Lab, wanted: AddressRecordStage) -> usize {
-    lab.sent
+    lab.sent()
         .iter()
         .filter(|flight| stage(flight) == Some(wanted))
         .count()
@@ -46,11 +46,11 @@ fn initiations_to(lab: &Lab, to: SocketAddr) -> usize {
         f.to == Remote::udp(to)
             && matches!(Datagram::parse(&f.bytes), Some(Datagram::Initiation(_)))
     };
-    lab.sent.iter().filter(is_match).count()
+    lab.sent().iter().filter(is_match).count()
 }
 
 pub(super) fn carriers(lab: &mut Lab, carriers: Carriers) {
-    for at in 0..lab.machines.len() {
+    for at in 0..lab.machines().len() {
         lab.command(at, |node, now| {
             node.peering_mut().handle_carriers(carriers, now)
         });
@@ -61,14 +61,14 @@ pub(super) fn carriers(lab: &mut Lab, carriers: Carriers) {
 fn scattered(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
     lab.run(SECOND);
-    for at in 0..lab.machines.len() {
-        lab.machines[at].is_up = false;
+    for at in 0..lab.machines().len() {
+        lab.pause(at);
     }
-    for at in 0..lab.machines.len() {
+    for at in 0..lab.machines().len() {
         lab.carry(at, 100 + at);
         lab.restart(at);
     }
-    lab.sent.clear();
+    lab.forget_sent();
     lab
 }
 
@@ -76,7 +76,7 @@ fn body(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> AddressRecordB
     let candidate = |text: &&str| Candidate::new(text.parse().unwrap()).unwrap();
     AddressRecordBody {
         node: lab.id(of),
-        noise_key: lab.machines[of].noise_key(),
+        noise_key: lab[of].identity.noise_key(),
         candidates: addresses.iter().map(candidate).collect(),
         unix_s,
         stream: None,
@@ -88,12 +88,12 @@ fn address_record(lab: &Lab, of: usize, addresses: &[&str], unix_s: u64) -> Addr
     signed(
         lab,
         &body(lab, of, addresses, unix_s),
-        &lab.machines[of].identity(),
+        &lab[of].identity.clone(),
     )
 }
 
 fn signed(lab: &Lab, body: &AddressRecordBody, identity: &Identity) -> AddressRecord {
-    AddressRecord::sign(body, &lab.machines[0].network().id(), &identity.signing).unwrap()
+    AddressRecord::sign(body, &lab.network(0).id(), &identity.signing).unwrap()
 }
 
 fn take(lab: &mut Lab, at: usize, address_record: &AddressRecord, source: AddressRecordSource) {
@@ -116,7 +116,7 @@ fn told(
 }
 
 fn beacon(lab: &Lab, address_record: &AddressRecord) -> Vec<u8> {
-    let key = SealKey::lan(lab.machines[0].network().secrets.current());
+    let key = SealKey::lan(lab.network(0).secrets.current());
     write_address_record(
         AddressRecordStage::Beacon,
         1,
@@ -162,8 +162,12 @@ fn no_discovery_traffic_is_sent_with_lan_and_dht_disabled() {
         node.handle_dht(DhtEvent::State(entered()), now);
     });
     lab.run(600 * SECOND);
-    assert!(lab.sent.iter().all(|flight| stage(flight).is_none()));
-    assert!(lab.machines.iter().all(|machine| machine.dht.is_empty()));
+    assert!(lab.sent().iter().all(|flight| stage(flight).is_none()));
+    assert!(
+        lab.machines()
+            .iter()
+            .all(|machine| machine.outputs.dht.is_empty())
+    );
 }
 
 #[test]
@@ -176,13 +180,13 @@ fn beacons_are_rare_while_all_peers_are_connected() {
         6,
         "each node must send three initial beacons"
     );
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(4 * BEACON_INTERVAL_IDLE);
     let few = count(&lab, AddressRecordStage::Beacon);
     assert!((6..=8).contains(&few), "{few}");
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(40 * SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     for _ in 0..10 {
         // Without packets for it, the peer would soon count as absent.
         lab.send(0, 1, b"hello");
@@ -190,7 +194,7 @@ fn beacons_are_rare_while_all_peers_are_connected() {
     }
     let many = count(&lab, AddressRecordStage::Beacon);
     assert!((8..=10).contains(&many), "{many}");
-    lab.sent.clear();
+    lab.forget_sent();
     lab.carry(0, 77);
     lab.run(SECOND);
     assert_eq!(
@@ -254,7 +258,7 @@ fn an_urgent_attempt_that_can_send_nothing_is_not_repeated_at_every_poll() {
         lab.command(0, |_node, _now| ());
     }
 
-    let peers = lab.machines[0].node.components().peering.peers();
+    let peers = lab.node(0).components().peering.peers();
     assert_eq!(peers.get(&stranger.node()).unwrap().unanswered(), Some(1));
 }
 
@@ -308,7 +312,7 @@ fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     told(
         &mut lab,
         0,
@@ -326,13 +330,13 @@ fn revoked_own_and_wrongly_keyed_address_records_are_ignored() {
         1,
         AddressRecordSource::Lan,
     );
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.run(40 * SECOND);
     let wrong = AddressRecordBody {
         noise_key: NoisePublicKey([9; 32]),
         ..body(&lab, 2, &["192.0.2.52:7000"], 1)
     };
-    let wrong = signed(&lab, &wrong, &lab.machines[2].identity());
+    let wrong = signed(&lab, &wrong, &lab[2].identity.clone());
     take(&mut lab, 0, &wrong, AddressRecordSource::Dht);
     lab.run(20 * SECOND);
     for host in [50, 51, 52] {
@@ -370,7 +374,7 @@ fn invented_nodes_are_limited_and_expire() {
     lab.run(SECOND / 2);
     assert_eq!(initiations_to(&lab, there), ADDRESS_ONLY_PEERS_MAX);
     lab.run(ADDRESS_ONLY_PEER_LIFE);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(ADDRESS_ONLY_PEER_LIFE);
     assert_eq!(initiations_to(&lab, there), 0);
 }
@@ -388,12 +392,12 @@ fn an_address_record_causes_half_a_minute_of_attempts_and_moves_no_path() {
         1,
         AddressRecordSource::Dht,
     );
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     let asked = initiations_to(&lab, there);
     // Every fourth attempt also uses the permanent secret.
     assert!((16..=22).contains(&asked), "{asked}");
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(ADDRESS_RECORD_URGENT_TIME);
     assert!(
         initiations_to(&lab, there) <= 6,
@@ -424,7 +428,7 @@ fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1));
     let of = |wanted| {
-        lab.sent
+        lab.sent()
             .iter()
             .filter(move |f| stage(f) == Some(wanted))
             .map(|f| f.bytes.len())
@@ -438,7 +442,7 @@ fn a_seed_identifies_itself_in_an_answer_half_as_long_as_the_query() {
         [ADDRESS_RECORD_LENGTH]
     );
     const { assert!(ADDRESS_RECORD_LENGTH * 2 <= ASK_LENGTH) };
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(600 * SECOND);
     assert_eq!(
         count(&lab, AddressRecordStage::Ask),
@@ -470,13 +474,13 @@ fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
             .handle_seed(&[([192, 0, 2, 101], 7000).into()], now)
     });
     let ask = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| stage(flight) == Some(AddressRecordStage::Ask))
         .unwrap()
         .clone();
-    lab.lose = Box::new(|_| true);
-    lab.sent.clear();
+    lab.lose(|_| true);
+    lab.forget_sent();
     // An attacker has captured it, and replays it from another address.
     let copy = Flight {
         from: Remote::udp("198.51.100.7:9".parse().unwrap()),
@@ -495,16 +499,16 @@ fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
     );
 
     let mut lab = Lab::with(&["b", "c"]);
+    let key = SealKey::who(lab.network(0).secrets.current());
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(SECOND);
-    let key = SealKey::who(lab.machines[0].network().secrets.current());
     let ask = address_record(&lab, 1, &["192.0.2.50:7000"], 1).seal_ask(&key, [7; 12]);
     let bytes = write_address_record(AddressRecordStage::Ask, 1, &ask);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.arrive(&Flight {
-        from: lab.machines[1].remote,
-        to: lab.machines[0].remote,
+        from: lab.remote(1),
+        to: lab.remote(0),
         bytes,
         ttl: None,
     });
@@ -515,7 +519,7 @@ fn seed_queries_are_rate_limited_and_ignored_from_revoked_nodes() {
 #[test]
 fn unsolicited_answers_are_dropped_early() {
     let mut lab = Lab::with(&["b"]);
-    let key = SealKey::who(lab.machines[0].network().secrets.current());
+    let key = SealKey::who(lab.network(0).secrets.current());
     let address_record = address_record(&lab, 1, &["192.0.2.50:7000"], 1);
     let beaconed = beacon(&lab, &address_record);
     let answer = write_address_record(
@@ -525,8 +529,8 @@ fn unsolicited_answers_are_dropped_early() {
     );
     for bytes in [answer, beaconed] {
         lab.arrive(&Flight {
-            from: lab.machines[1].remote,
-            to: lab.machines[0].remote,
+            from: lab.remote(1),
+            to: lab.remote(0),
             bytes,
             ttl: None,
         });
@@ -549,21 +553,24 @@ fn a_node_without_records_finds_the_others_at_the_rendezvous() {
     let mut lab = scattered(&["b", "c"]);
     // They know only the founder, which stays offline.
     for at in [1, 2] {
-        lab.machines[at].is_up = false;
+        lab.pause(at);
         if at == 1 {
-            lab.machines[at]
+            lab[at]
+                .disk
                 .files
                 .remove(&component::state::StateFile::Ledger);
         }
-        lab.machines[at]
+        lab[at]
+            .disk
             .files
             .remove(&component::state::StateFile::Records);
-        lab.machines[at]
+        lab[at]
+            .disk
             .files
             .remove(&component::state::StateFile::Contacts);
         lab.restart(at);
     }
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     enter_dht(&mut lab);
     assert_eq!(lab.view(1).peers.len(), 0);
     Store::default().run(&mut lab, 30);
@@ -574,24 +581,24 @@ fn a_node_without_records_finds_the_others_at_the_rendezvous() {
 fn our_address_record_is_published_on_change_and_every_half_hour() {
     let mut lab = Lab::with(&["b"]);
     let puts = |lab: &mut Lab, seconds: u32| {
-        lab.machines[0].dht.clear();
+        lab[0].outputs.dht.clear();
         lab.run(seconds * SECOND);
         let is_put = |request: &&DhtRequest| matches!(request, DhtRequest::Put { .. });
-        lab.machines[0].dht.iter().filter(is_put).count()
+        lab[0].outputs.dht.iter().filter(is_put).count()
     };
     enter_dht(&mut lab);
     let own = Slot::of_address_record(
-        lab.machines[0].network().secrets.current(),
+        lab.network(0).secrets.current(),
         rendezvous::day(crate::lab::UNIX_S),
         &lab.id(0),
     );
-    let first = lab.machines[0].dht.iter().find_map(|request| {
+    let first = lab[0].outputs.dht.iter().find_map(|request| {
         let DhtRequest::Put { seed, value, .. } = request else {
             return None;
         };
         (seed == own.seed()).then(|| value.clone())
     });
-    let network = lab.machines[0].network().id();
+    let network = lab.network(0).id();
     let address_record = AddressRecord::open(own.seal_key(), &network, &first.unwrap()).unwrap();
     assert_eq!(address_record.body().node, lab.id(0));
     assert_eq!(puts(&mut lab, 1700), 0);
@@ -619,7 +626,7 @@ fn our_address_record_is_published_on_change_and_every_half_hour() {
 #[test]
 fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(40 * SECOND);
     assert!(!lab.connected(0, 1));
     enter_dht(&mut lab);
@@ -641,11 +648,12 @@ fn lookups_for_missing_peers_back_off_and_have_a_concurrency_limit() {
     assert_eq!(store.gets.len(), 2, "a peer that returns calls us");
 
     let mut lab = Lab::with(&["b", "c", "d", "e", "f", "g"]);
-    (1..7).for_each(|at| lab.machines[at].is_up = false);
+    (1..7).for_each(|at| lab.pause(at));
     lab.run(40 * SECOND);
     enter_dht(&mut lab);
     lab.run(20 * SECOND);
-    let gets = lab.machines[0]
+    let gets = lab[0]
+        .outputs
         .dht
         .iter()
         .filter(|r| matches!(r, DhtRequest::Get { .. }))
@@ -661,7 +669,8 @@ fn foreign_values_in_a_slot_are_ignored() {
     let mut lab = scattered(&["b", "c"]);
     enter_dht(&mut lab);
     lab.run(8 * SECOND);
-    let secret = lab.machines[0].network().secrets.current();
+    let secrets = lab.network(0).secrets;
+    let secret = secrets.current();
     let slot = Slot::of_address_record(secret, rendezvous::day(crate::lab::UNIX_S), &lab.id(1));
     // Any member could write there: its own address record, or garbage.
     let foreign = address_record(&lab, 2, &["192.0.2.50:7000"], 1).seal(slot.seal_key(), [1; 12]);
@@ -685,7 +694,7 @@ fn dht_nodes_are_asked_for_our_address_and_report_it() {
     let mut lab = Lab::new();
     enter_dht(&mut lab);
     lab.run(SECOND);
-    assert!(lab.machines[0].dht.contains(&DhtRequest::Ping));
+    assert!(lab[0].outputs.dht.contains(&DhtRequest::Ping));
 
     let address = "55.1.2.3:7000".parse().unwrap();
     for &node in &entered().contacts[..2] {
@@ -706,14 +715,14 @@ fn a_joiner_finds_its_issuer_on_the_lan() {
     lab.carry(0, 100);
     let applicant = lab.apply(&invite, "b");
     lab.run(5 * SECOND);
-    assert!(lab.applicants[applicant].outcome.is_none());
-    lab.is_lan = true;
+    assert!(lab[applicant].joined.is_none());
+    lab.world.joiners_multicast = true;
     lab.run(SECOND);
     lab.move_in(applicant);
     lab.run(SECOND);
     assert!(lab.connected(0, 1));
     let first = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| flight.to == Remote::udp(GROUP))
         .unwrap();

@@ -39,8 +39,7 @@ fn forward(lab: &mut Lab, server: &str) -> Result<(), CommandError> {
 }
 
 fn names(lab: &Lab, at: usize) -> Vec<String> {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .access()
         .policy()
         .dns
@@ -55,7 +54,7 @@ fn only_admins_change_dns_entries_and_need_not_stay_online() {
     let mut lab = Lab::with_two_admins();
     assert_eq!(add(&mut lab, 2, "note", "x"), Err(CommandError::NotAdmin));
     add(&mut lab, 0, "note", "x").unwrap();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(2);
     lab.run(SETTLE);
     assert_eq!(names(&lab, 2), ["note"]);
@@ -82,9 +81,8 @@ fn concurrent_changes_of_dns_entries_converge() {
     heal(&mut lab);
     assert_eq!(names(&lab, 2), ["both", "first", "second"]);
     assert!(
-        lab.machines
-            .iter()
-            .all(|it| it.node.access().policy().dns == lab.machines[0].node.access().policy().dns)
+        lab.nodes()
+            .all(|it| it.access().policy().dns == lab.node(0).access().policy().dns)
     );
     assert!(
         lab.problems(2)
@@ -146,10 +144,7 @@ fn records_and_services_do_not_take_each_others_names() {
         Err(PublishError::ReservedName(name("web")))
     );
     let joiner = lab.enrol("web");
-    assert_eq!(
-        lab.machines[joiner].node.membership().claims().name,
-        name("web-2")
-    );
+    assert_eq!(lab.node(joiner).membership().claims().name, name("web-2"));
 
     change(
         &mut lab,
@@ -187,8 +182,7 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
     let address = lab.mesh(1)[0].to_string();
     forward(&mut lab, &address).unwrap();
     assert!(
-        lab.machines[1]
-            .node
+        lab.node(1)
             .access()
             .policy()
             .dns
@@ -199,10 +193,7 @@ fn a_name_server_is_in_the_mesh_and_no_member_can_take_its_name() {
         .unwrap();
     lab.run(SETTLE);
     let joiner = lab.enrol("b");
-    assert_eq!(
-        lab.machines[joiner].node.membership().claims().name,
-        name("b-2")
-    );
+    assert_eq!(lab.node(joiner).membership().claims().name, name("b-2"));
 }
 
 #[test]
@@ -219,22 +210,18 @@ fn no_new_machine_takes_the_name_of_a_record_or_of_the_target_of_an_alias() {
         .unwrap();
     lab.run(SETTLE);
     assert!(
-        lab.machines[2]
-            .node
+        lab.node(2)
             .membership()
             .members()
             .is_in_policy(&name("vault"))
     );
     let joiner = lab.enrol("b");
-    assert_eq!(
-        lab.machines[joiner].node.membership().claims().name,
-        name("b-2")
-    );
+    assert_eq!(lab.node(joiner).membership().claims().name, name("b-2"));
 }
 
 /// The machines whose instances the founder lists for the service `web`.
 fn publishers(lab: &Lab) -> Vec<String> {
-    let zone = lab.machines[0].node.naming().zone();
+    let zone = lab.node(0).naming().zone();
     let instances = zone
         .services
         .get(&name("web"))
@@ -324,7 +311,7 @@ fn a_void_dns_entry_holds_no_rules_back() {
             .unwrap();
         add(&mut lab, 1, "note", "x").unwrap();
         heal(&mut lab);
-        let void = &lab.machines[2].node.access().policy().void;
+        let void = &lab.node(2).access().policy().void;
         assert_eq!(void[0].is_difference, earlier == 0);
         assert!(!reaches(&mut lab, 1, 2));
 

@@ -21,8 +21,7 @@ fn publish(lab: &mut Lab, at: usize, texts: &[&str]) {
 }
 
 fn known(lab: &Lab, at: usize) -> Vec<Endpoint> {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .peering()
         .endpoints()
         .map(|(_, endpoint)| endpoint)
@@ -34,8 +33,7 @@ fn endpoints_spread_survive_a_restart_and_can_be_removed() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 1, &[]);
     assert_eq!(
-        lab.machines[1]
-            .node
+        lab.node(1)
             .components()
             .directory
             .registry()
@@ -60,9 +58,9 @@ fn endpoints_spread_survive_a_restart_and_can_be_removed() {
 fn a_node_replaces_the_record_that_it_has_lost_in_a_crash() {
     let mut lab = Lab::with(&["b"]);
     lab.run(60 * SECOND);
-    let files = lab.machines[1].files.clone();
+    let files = lab[1].disk.files.clone();
     publish(&mut lab, 1, &["old.example:1"]);
-    lab.machines[1].files = files;
+    lab[1].disk.files = files;
     lab.restart(1);
     publish(&mut lab, 1, &[]);
     lab.run(120 * SECOND);
@@ -112,15 +110,15 @@ fn a_public_member_is_told_that_its_url_is_not_published() {
 /// The founder moves, and cannot reach the other two, which stay connected. Returns its new
 /// address.
 fn move_founder(lab: &mut Lab) -> SocketAddr {
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(3600 * SECOND);
     lab.carry(0, 100);
-    let moved = lab.machines[0].remote;
-    lab.lose = Box::new(move |flight| flight.from == moved);
+    let moved = lab.remote(0);
+    lab.lose(move |flight| flight.from == moved);
     lab.restart(0);
     lab.run(3600 * SECOND);
     // Its pauses between attempts are long by now.
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     assert!(lab.connected(1, 2) && !lab.connected(1, 0));
     moved.address().unwrap()
 }
@@ -129,17 +127,11 @@ fn move_founder(lab: &mut Lab) -> SocketAddr {
 fn a_name_is_resolved_only_while_its_member_is_missing() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 0, &["a.example:7000", "wss://a.example"]);
-    assert!(
-        lab.machines[1]
-            .node
-            .peering()
-            .names_of_missing_peers()
-            .is_empty()
-    );
+    assert!(lab.node(1).peering().names_of_missing_peers().is_empty());
     let address = move_founder(&mut lab);
     let founder = lab.id(0);
     assert_eq!(
-        lab.machines[1].node.peering().names_of_missing_peers(),
+        lab.node(1).peering().names_of_missing_peers(),
         [(founder, "a.example:7000".parse().unwrap())]
     );
     lab.command(1, |node, now| {
@@ -147,26 +139,19 @@ fn a_name_is_resolved_only_while_its_member_is_missing() {
     });
     lab.run(SECOND);
     assert!(lab.connected(1, 0));
-    assert!(
-        lab.machines[1]
-            .node
-            .peering()
-            .names_of_missing_peers()
-            .is_empty()
-    );
+    assert!(lab.node(1).peering().names_of_missing_peers().is_empty());
 }
 
 #[test]
 fn a_seed_leads_to_a_missing_member_while_others_are_connected() {
     let mut lab = Lab::with(&["b", "c"]);
-    assert!(!lab.machines[1].node.peering().needs_seed(&[]));
+    assert!(!lab.node(1).peering().needs_seed(&[]));
     let address = move_founder(&mut lab);
-    assert!(lab.machines[1].node.peering().needs_seed(&[]));
+    assert!(lab.node(1).peering().needs_seed(&[]));
     assert!(
-        !lab.machines[1]
-            .node
+        !lab.node(1)
             .peering()
-            .needs_seed(&[lab.machines[2].remote.address().unwrap()])
+            .needs_seed(&[lab.remote(2).address().unwrap()])
     );
     lab.command(1, |node, now| {
         node.peering_mut().handle_seed(&[address], now)
@@ -178,9 +163,9 @@ fn a_seed_leads_to_a_missing_member_while_others_are_connected() {
 #[test]
 fn a_hostile_name_causes_no_flood_and_reaches_neither_loopback_nor_the_mesh() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(600 * SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     let hostile = lab.id(0);
     let forbidden: [SocketAddr; 2] = [([127, 0, 0, 1], 53).into(), (lab.mesh(2)[0], 53).into()];
     let victim = |round: u8| SocketAddr::from(([198, 51, 100, round], 53));
@@ -195,7 +180,7 @@ fn a_hostile_name_causes_no_flood_and_reaches_neither_loopback_nor_the_mesh() {
         lab.run(20 * SECOND);
     }
     let sent_to = |address| {
-        lab.sent
+        lab.sent()
             .iter()
             .filter(|flight| flight.to == Remote::udp(address))
             .count()

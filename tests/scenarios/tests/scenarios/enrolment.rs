@@ -1,6 +1,6 @@
 //! Enrolment with an invite, and the reasons for refusing it.
 
-use crate::lab::{Flight, Lab, UNIX_S, any_member};
+use crate::lab::{Disk, Flight, Lab, UNIX_S, any_member};
 use component::{CommandError, Event};
 use keys::Identity;
 use membership::{InviteRequest, JoinError};
@@ -23,7 +23,7 @@ fn stage(flight: &Flight) -> Option<u8> {
 }
 
 fn stages_sent(lab: &Lab) -> Vec<u8> {
-    lab.sent.iter().filter_map(stage).collect()
+    lab.sent().iter().filter_map(stage).collect()
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_founder_and_a_joiner_become_a_network() {
     assert_eq!((own.roles.admin, lab.view(b).has_root_key), (false, false));
     assert!(lab.connected(0, b) && lab.connected(b, 0));
     let enrolled = Event::Enrolled(lab.id(b), own.name);
-    assert!(lab.machines[0].events.contains(&enrolled));
+    assert!(lab[0].outputs.events.contains(&enrolled));
     lab.send(0, b, b"welcome");
     lab.send(b, 0, b"thanks");
     lab.run(SECOND);
@@ -60,12 +60,12 @@ fn a_used_invite_is_refused_to_others_and_idempotent_for_its_joiner() {
         lab.refusal_of(other),
         JoinError::Refused(EnrolmentRefusal::Used)
     );
-    let again = lab.apply_as(lab.identity_of(first), &invite, "b", false);
+    let again = lab.apply_as(lab[first].identity.clone(), &invite, "b", false);
     lab.run(SECOND);
     lab.restart(0);
-    let later = lab.apply_as(lab.identity_of(first), &invite, "another-wish", false);
+    let later = lab.apply_as(lab[first].identity.clone(), &invite, "another-wish", false);
     lab.run(SECOND);
-    let places = [first, again, later].map(|a| match &lab.applicants[a].outcome {
+    let places = [first, again, later].map(|a| match &lab.outcome(a) {
         Some(Ok((network, _))) => {
             let claims = network.chain.claims();
             (claims.name.clone(), claims.ipv4)
@@ -90,7 +90,7 @@ fn an_address_assigned_during_enrolment_applies_on_all_nodes() {
         node.membership_mut().assign("b", address, now)
     })
     .unwrap();
-    let again = lab.apply_as(lab.identity_of(lost), &invite, "b", false);
+    let again = lab.apply_as(lab[lost].identity.clone(), &invite, "b", false);
     lab.run(SECOND);
     let b = lab.move_in(again);
     lab.run(3 * SECOND);
@@ -284,31 +284,30 @@ fn an_invited_admin_can_invite_members_but_not_admins() {
 fn the_credential_waits_for_the_journal() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
-    lab.machines[0].disk = None;
+    lab.set_disk(0, Disk::Stalls);
     let b = lab.apply(&invite, "b");
     lab.run(2 * SECOND);
     assert!(
         !stages_sent(&lab).contains(&4),
         "the credential must not be sent before the write completes"
     );
-    let ticket = lab.machines[0].held_writes[0].0;
-    lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
+    lab.world.finish_writes(0, 1);
     lab.run(SECOND);
-    assert!(matches!(lab.applicants[b].outcome, Some(Ok(_))));
+    assert!(matches!(lab[b].joined, Some(Ok(_))));
 }
 
 #[test]
 fn a_failed_write_refuses_the_joiner_and_leaves_the_invite_usable() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     let b = lab.apply(&invite, "b");
     lab.run(SECOND);
     assert_eq!(
         lab.refusal_of(b),
         JoinError::Refused(EnrolmentRefusal::Unable)
     );
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     let c = lab.apply(&invite, "c");
     lab.run(SECOND);
     let c = lab.move_in(c);
@@ -324,20 +323,18 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    lab.machines[0].disk = None;
+    lab.set_disk(0, Disk::Stalls);
     lab.apply(&invite, "b");
     lab.run(SECOND);
     lab.invite(0, &any_member());
-    let tickets = std::mem::take(&mut lab.machines[0].held_writes);
-    let [(mark, ..), (other, ..), ..] = tickets[..] else {
-        panic!("expected two writes of the ledger")
-    };
-    lab.machines[0].disk = Some(true);
-    lab.command(0, |node, now| node.handle_persisted(mark, false, now));
-    lab.command(0, |node, now| node.handle_persisted(other, true, now));
+    // The write for the joiner fails, and not the one for the second invite.
+    lab.set_disk(0, Disk::Fails);
+    lab.world.finish_writes(0, 1);
+    lab.set_disk(0, Disk::Works);
+    lab.finish_writes(0);
     lab.restart(0);
 
-    let views = lab.machines[0].node.membership().invites(lab.now);
+    let views = lab.node(0).membership().invites(lab.now());
     assert!(views.len() == 1 && views[0].use_count == 0, "{views:?}");
     assert!(lab.view(0).peers.is_empty());
 }
@@ -347,7 +344,7 @@ fn each_lost_message_costs_only_one_retry() {
     for lost in 1..=4 {
         let mut lab = Lab::new();
         let mut left = 2;
-        lab.lose = Box::new(move |flight| {
+        lab.lose(move |flight| {
             let hit = left > 0 && stage(flight) == Some(lost);
             left -= usize::from(hit);
             hit
@@ -365,14 +362,12 @@ fn exactly_one_of_two_simultaneous_joiners_is_admitted() {
     for slow_disk in [false, true] {
         let mut lab = Lab::new();
         let invite = lab.invite(0, &any_member());
-        lab.machines[0].disk = if slow_disk { None } else { Some(true) };
+        lab[0].disk.is_stalled = slow_disk;
         let both = [lab.apply(&invite, "b"), lab.apply(&invite, "c")];
         lab.run(SECOND);
-        for (ticket, ..) in lab.machines[0].held_writes.split_off(0) {
-            lab.command(0, |node, now| node.handle_persisted(ticket, true, now));
-        }
+        lab.finish_writes(0);
         lab.run(SECOND);
-        let accepted = both.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
+        let accepted = both.map(|a| matches!(lab[a].joined, Some(Ok(_))));
         assert_eq!(
             accepted.iter().filter(|accepted| **accepted).count(),
             1,
@@ -394,7 +389,7 @@ fn an_answered_joiner_makes_room_for_a_waiting_one() {
     for n in 0..20 {
         let applicant = lab.apply(&invite, "b");
         lab.run(SECOND / 10);
-        assert!(lab.applicants[applicant].outcome.is_some(), "applicant {n}");
+        assert!(lab[applicant].joined.is_some(), "applicant {n}");
     }
 }
 
@@ -404,7 +399,7 @@ fn tampered_messages_are_ignored_and_genuine_ones_still_work() {
     let invite = lab.invite(0, &any_member());
     let flights = Rc::new(RefCell::new(vec![]));
     let caught = flights.clone();
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let is_enrolment = stage(flight).is_some();
         if is_enrolment {
             caught.borrow_mut().push(flight.clone());
@@ -423,10 +418,10 @@ fn tampered_messages_are_ignored_and_genuine_ones_still_work() {
             });
         }
         assert!(
-            flights.borrow().is_empty() && lab.applicants[b].outcome.is_none(),
+            flights.borrow().is_empty() && lab[b].joined.is_none(),
             "a tampered message must get no answer"
         );
         lab.arrive(&flight);
     }
-    assert!(matches!(lab.applicants[b].outcome, Some(Ok(_))));
+    assert!(matches!(lab[b].joined, Some(Ok(_))));
 }

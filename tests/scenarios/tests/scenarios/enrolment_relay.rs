@@ -1,6 +1,6 @@
 //! Enrolment through a relaying member, and the limits that the member enforces.
 
-use crate::lab::{Flight, Lab, any_member};
+use crate::lab::{Disk, Flight, LATENCY, Lab, any_member};
 use membership::limits::{
     ENROLMENT_LIFE, JOINERS_MAX, JOINERS_PER_INVITE_MAX, RELAYED_ENROLMENTS_PER_SECOND,
 };
@@ -26,9 +26,9 @@ fn settled(names: &[&str]) -> Lab {
 
 /// Blocks all datagrams between a machine and the joiners.
 fn cut_off(lab: &mut Lab, at: usize) {
-    let issuer = lab.machines[at].remote;
-    let members: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
-    lab.lose = Box::new(move |flight| {
+    let issuer = lab.remote(at);
+    let members = lab.remotes();
+    lab.lose(move |flight| {
         let other = if flight.from == issuer {
             flight.to
         } else {
@@ -44,7 +44,7 @@ fn is_enrolment(flight: &Flight) -> bool {
 
 /// Whether a machine accepts the joiners of an invite.
 fn knows(lab: &Lab, at: usize, invite: &Invite) -> bool {
-    let mut keys = lab.machines[at].node.components().membership.invite_keys();
+    let mut keys = lab.node(at).components().membership.invite_keys();
     keys.any(|(id, _)| id == invite.id)
 }
 
@@ -53,11 +53,7 @@ fn conversation(n: u8) -> u32 {
 }
 
 fn numbers(lab: &Lab, at: usize) -> Vec<u64> {
-    lab.machines[at]
-        .node
-        .components()
-        .membership
-        .relayed_joiners()
+    lab.node(at).components().membership.relayed_joiners()
 }
 
 /// The first enrolment datagram of a joiner at 198.51.100.`n`, whose invite has this MAC key.
@@ -65,14 +61,17 @@ fn first(lab: &Lab, at: usize, n: u8, invite: InviteId, key: [u8; 32]) -> Flight
     let bytes = write_enrolment(1, &invite, conversation(n), &[n; FIRST_LENGTH], &key);
     Flight {
         from: Remote::udp(([198, 51, 100, n], 9).into()),
-        to: lab.machines[at].remote,
+        to: lab.remote(at),
         bytes,
         ttl: None,
     }
 }
 
 fn sent_to(lab: &Lab, remote: Remote) -> usize {
-    lab.sent.iter().filter(|flight| flight.to == remote).count()
+    lab.sent()
+        .iter()
+        .filter(|flight| flight.to == remote)
+        .count()
 }
 
 #[test]
@@ -82,11 +81,11 @@ fn a_machine_joins_through_a_member_and_reaches_the_issuer_over_it() {
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
     assert!(knows(&lab, 1, &invite));
-    let [a, b] = [0, 1].map(|at| lab.machines[at].remote.candidate().unwrap());
+    let [a, b] = [0, 1].map(|at| lab.remote(at).candidate().unwrap());
     assert_eq!(invite.addresses, [a, b]);
     let applicant = lab.apply(&invite, "c");
     lab.run(SECOND);
-    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
+    let Some(Ok((_, contacts))) = &lab.outcome(applicant) else {
         panic!("the joiner must be accepted")
     };
     let contacts: Vec<_> = contacts
@@ -120,11 +119,11 @@ fn a_new_member_is_not_directed_to_addresses_behind_nats() {
         node.peering_mut().handle_link_state(b, state, now);
     });
     let invite = lab.invite(0, &any_member());
-    let [at_a, at_c] = [0, 2].map(|at| lab.machines[at].remote.candidate().unwrap());
+    let [at_a, at_c] = [0, 2].map(|at| lab.remote(at).candidate().unwrap());
     assert_eq!(invite.addresses, [at_a, at_c]);
     let applicant = lab.apply(&invite, "d");
     lab.run(SECOND);
-    let Some(Ok((_, contacts))) = &lab.applicants[applicant].outcome else {
+    let Some(Ok((_, contacts))) = &lab.outcome(applicant) else {
         panic!("the joiner must be accepted")
     };
     let contacts: Vec<_> = contacts
@@ -144,14 +143,14 @@ fn a_restarted_member_still_relays() {
     lab.run(3 * SECOND);
     let applicant = lab.apply(&invite, "c");
     lab.run(2 * SECOND);
-    assert!(matches!(lab.applicants[applicant].outcome, Some(Ok(_))));
+    assert!(matches!(lab[applicant].joined, Some(Ok(_))));
 }
 
 #[test]
 fn an_invite_that_could_not_be_saved_is_no_longer_relayed() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
     lab.command(0, |node, _| node.membership_mut().forget_invite(&invite.id));
@@ -174,7 +173,7 @@ fn a_used_invite_is_rejected_and_its_joiners_are_forgotten() {
     lab.run(SECOND);
     let applicants = [lab.apply(&invite, "c"), lab.apply(&invite, "d")];
     lab.run(2 * SECOND);
-    let accepted = applicants.map(|a| matches!(lab.applicants[a].outcome, Some(Ok(_))));
+    let accepted = applicants.map(|a| matches!(lab[a].joined, Some(Ok(_))));
     assert_eq!(accepted.iter().filter(|accepted| **accepted).count(), 1);
     let refused = applicants[usize::from(accepted[0])];
     assert_eq!(
@@ -193,9 +192,9 @@ fn a_used_invite_is_rejected_and_its_joiners_are_forgotten() {
 fn a_lost_answer_is_retried_through_the_relay() {
     let mut lab = settled(&["b"]);
     cut_off(&mut lab, 0);
-    let mut cut = std::mem::replace(&mut lab.lose, Box::new(|_| false));
+    let mut cut = std::mem::replace(&mut lab.world.tap.lose, Box::new(|_| false));
     let mut left = 2;
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let is_fourth =
             matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage == 4);
         let hit = is_fourth && left > 0;
@@ -205,7 +204,7 @@ fn a_lost_answer_is_retried_through_the_relay() {
     let invite = lab.invite(0, &any_member());
     let applicant = lab.apply(&invite, "c");
     lab.run(4 * SECOND);
-    assert!(matches!(lab.applicants[applicant].outcome, Some(Ok(_))));
+    assert!(matches!(lab[applicant].joined, Some(Ok(_))));
 }
 
 #[test]
@@ -272,9 +271,9 @@ fn relayed_joiners_and_messages_are_bounded() {
     }
     assert_eq!(numbers(&lab, 1).len(), JOINERS_MAX);
     run(&mut lab, SECOND);
-    let before = sent_to(&lab, lab.machines[0].remote);
+    let before = sent_to(&lab, lab.remote(0));
     (0..200).for_each(|n| of_others(&mut lab, n));
-    let passed_on = sent_to(&lab, lab.machines[0].remote) - before;
+    let passed_on = sent_to(&lab, lab.remote(0)) - before;
     assert_eq!(passed_on, RELAYED_ENROLMENTS_PER_SECOND as usize);
     lab.run(ENROLMENT_LIFE);
     assert_eq!(numbers(&lab, 1).len(), 0);
@@ -340,12 +339,12 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
     let mut lab = settled(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     let to = lab.id(0);
-    let member = lab.machines[1].remote;
-    lab.lose = Box::new(is_enrolment);
+    let member = lab.remote(1);
+    lab.lose(is_enrolment);
     lab.apply(&invite, "c");
-    let good = lab.sent[sent].bytes.clone();
+    let good = lab.sent()[sent].bytes.clone();
     let forged = [&good[..good.len() - 1], &[good[good.len() - 1] ^ 1]].concat();
     // The second message, 96 bytes of Noise, inside a session.
     let second = write_enrolment(2, &invite.id, 1, &[0; 96], &[0; 32]).into();
@@ -355,7 +354,7 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
     })
     .len()
         + OVERHEAD;
-    lab.sent.clear();
+    lab.forget_sent();
     let mut answers = |bytes: Vec<u8>| {
         let message = Message::Enrolment {
             joiner: 1,
@@ -363,7 +362,7 @@ fn an_issuer_verifies_the_mac_of_relayed_messages() {
         };
         lab.command(1, |node, now| node.send(&to, &message, now));
         lab.run(SECOND / 10);
-        lab.sent
+        lab.sent()
             .iter()
             .filter(|flight| flight.to == member && flight.bytes.len() == length)
             .count()
@@ -378,10 +377,10 @@ fn a_joiner_retries_all_addresses_when_the_first_responder_falls_silent() {
     let mut lab = settled(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    let [issuer, member] = [0, 1].map(|at| lab.machines[at].remote);
+    let [issuer, member] = [0, 1].map(|at| lab.remote(at));
     // The member answers first, and then receives nothing.
     let mut has_answered = false;
-    lab.lose = Box::new(move |flight| match Datagram::parse(&flight.bytes) {
+    lab.lose(move |flight| match Datagram::parse(&flight.bytes) {
         Some(Datagram::Enrolment(message)) => {
             has_answered |= message.stage == 3;
             (flight.to == issuer && !has_answered) || (flight.to == member && has_answered)
@@ -390,14 +389,14 @@ fn a_joiner_retries_all_addresses_when_the_first_responder_falls_silent() {
     });
     let applicant = lab.apply(&invite, "c");
     lab.run(SECOND);
-    assert_eq!(lab.applicants[applicant].joiner.answered_by(), Some(member));
+    assert_eq!(lab[applicant].joiner().unwrap().answered_by(), Some(member));
     lab.run(2 * SECOND);
     assert!(
-        matches!(lab.applicants[applicant].outcome, Some(Ok(_))),
+        matches!(lab[applicant].joined, Some(Ok(_))),
         "the joiner must fall back to the issuer"
     );
     assert!(
-        lab.sent
+        lab.sent()
             .iter()
             .filter(|flight| is_enrolment(flight))
             .count()
@@ -412,11 +411,11 @@ fn a_joiner_restarts_when_the_issuer_has_forgotten_it() {
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
     let applicant = lab.apply(&invite, "c");
-    lab.run(lab.latency * 4);
-    assert!(lab.applicants[applicant].joiner.answered_by().is_some());
+    lab.run(LATENCY * 4);
+    assert!(lab[applicant].joiner().unwrap().answered_by().is_some());
     lab.restart(0);
     lab.run(15 * SECOND);
-    assert!(matches!(lab.applicants[applicant].outcome, Some(Ok(_))));
+    assert!(matches!(lab[applicant].joined, Some(Ok(_))));
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn lab_with_runner() -> Lab {
 
 fn shut_down(lab: &mut Lab, at: usize) {
     lab.command(at, |node, now| node.close(now));
-    lab.machines[at].is_up = false;
+    lab.pause(at);
 }
 
 fn knows(lab: &Lab, at: usize, other: usize) -> bool {
@@ -68,13 +68,13 @@ fn knows(lab: &Lab, at: usize, other: usize) -> bool {
 #[track_caller]
 fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
     let printed = gone.to_string();
-    let address = wire::address::ipv6_address(&lab.machines[at].network().id(), &gone).octets();
+    let address = wire::address::ipv6_address(&lab.network(at).id(), &gone).octets();
     let mentions = |bytes: &[u8]| {
         [&gone.0[..], printed.as_bytes(), &address]
             .iter()
             .any(|id| bytes.windows(id.len()).any(|part| part == *id))
     };
-    let node = &lab.machines[at].node;
+    let node = lab.node(at);
     assert!(
         node.membership().members().chain(&gone).is_none(),
         "credential at {at}"
@@ -107,7 +107,7 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
         [],
         "records at {at}"
     );
-    for (file, bytes) in &lab.machines[at].files {
+    for (file, bytes) in &lab[at].disk.files {
         let has_trace = if *file == component::state::StateFile::Records {
             directory::state::decode_records(bytes)
                 .unwrap()
@@ -127,17 +127,12 @@ fn assert_no_trace(lab: &Lab, at: usize, gone: NodeId) {
 #[test]
 fn it_stays_a_member_while_all_admins_are_off() {
     let mut lab = lab_with_runner();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(4 * LEASE);
+    assert!(lab.node(1).components().directory.has_lease(lab.id(2)));
     assert!(
-        lab.machines[1]
-            .node
-            .components()
-            .directory
-            .has_lease(lab.id(2))
-    );
-    assert!(
-        !lab.machines[1]
+        !lab[1]
+            .outputs
             .events
             .iter()
             .any(|event| matches!(event, Event::Vanished(..)))
@@ -152,8 +147,8 @@ fn it_stays_a_member_while_all_admins_are_off() {
 #[test]
 fn its_leases_add_up_to_less_than_two_bytes_a_second() {
     let lab = lab_with_runner();
-    let lease = lab.machines[0]
-        .node
+    let lease = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -169,7 +164,7 @@ fn its_leases_add_up_to_less_than_two_bytes_a_second() {
 fn it_disappears_after_a_crash_without_a_new_secret() {
     let mut lab = lab_with_runner();
     let address = lab.mesh(2)[0];
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.run(LEASE - EPHEMERAL_RENEWAL);
     assert!(
         knows(&lab, 0, 2) && knows(&lab, 1, 2),
@@ -180,7 +175,8 @@ fn it_disappears_after_a_crash_without_a_new_secret() {
         assert_no_trace(&lab, at, lab.id(2));
         assert_eq!((lab.view(at).epoch, seen(&lab, at)), (1, None));
         assert!(
-            lab.machines[at]
+            lab[at]
+                .outputs
                 .events
                 .contains(&Event::Vanished(lab.id(2), name("ci")))
         );
@@ -223,16 +219,16 @@ fn a_joiner_that_never_starts_disappears_too() {
     let invite = lab.invite(0, &ephemeral());
     let applicant = lab.apply(&invite, "ci");
     lab.run(MINUTE);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(LEASE);
     lab.restart(0);
     lab.run(SECOND);
     assert!(
-        lab.machines[0].node.membership().select("ci").is_err(),
+        lab.node(0).membership().select("ci").is_err(),
         "the used invite must not bring it back"
     );
     lab.run(MINUTE);
-    (0..2).for_each(|at| assert_no_trace(&lab, at, lab.identity_of(applicant).node()));
+    (0..2).for_each(|at| assert_no_trace(&lab, at, lab[applicant].identity.clone().node()));
 }
 
 #[test]
@@ -240,8 +236,8 @@ fn a_node_that_was_off_does_not_bring_it_back() {
     // Without a battery, the clock starts where it stopped, or much earlier.
     for lag_s in [0, 7200, 1_000_000_000] {
         let mut lab = lab_with_runner();
-        lab.machines[1].is_up = false;
-        lab.machines[2].is_up = false;
+        lab.pause(1);
+        lab.pause(2);
         lab.run(120 * MINUTE);
         lab.set_clock(1, -lag_s);
         lab.restart(1);
@@ -256,7 +252,7 @@ fn a_node_that_was_off_does_not_bring_it_back() {
 fn a_restarted_admin_still_knows_which_names_are_taken() {
     let mut lab = lab_with_runner();
     lab.run(2 * LEASE);
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     lab.restart(0);
     assert!(knows(&lab, 0, 2));
 }
@@ -269,14 +265,10 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
         lab.restart(2);
         lab.run(2 * LEASE);
         assert!(
-            (0..2).all(|at| lab.machines[at]
-                .node
-                .components()
-                .directory
-                .has_lease(lab.id(2))),
+            (0..2).all(|at| lab.node(at).components().directory.has_lease(lab.id(2))),
             "{ahead_s}"
         );
-        lab.machines[2].is_up = false;
+        lab.pause(2);
         lab.run(LEASE + MINUTE);
         (0..2).for_each(|at| assert_no_trace(&lab, at, lab.id(2)));
     }
@@ -286,8 +278,8 @@ fn a_wrong_clock_neither_ends_nor_prolongs_the_lease() {
 /// the rest shut down.
 fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u16>) {
     const GROUP: usize = 5;
-    let machines = lab.machines.len();
-    let applicants = lab.applicants.len();
+    let machines = lab.machines().len();
+    let applicants = lab.applicants;
     for group in numbers.collect::<Vec<_>>().chunks(GROUP) {
         for number in group {
             let mut seed = [0xee; 32];
@@ -301,7 +293,7 @@ fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u1
         }
         lab.run(SECOND);
         for (place, number) in group.iter().enumerate() {
-            let at = lab.move_in(applicants + place);
+            let at = lab.move_in(machines + place);
             publish(
                 lab,
                 at,
@@ -313,21 +305,21 @@ fn come_and_go(lab: &mut Lab, invite: &wire::Invite, numbers: std::ops::Range<u1
             .unwrap();
         }
         lab.run(15 * SECOND);
-        assert!((machines..lab.machines.len()).all(|at| knows(lab, 1, at)));
-        (machines..lab.machines.len())
+        assert!((machines..lab.machines().len()).all(|at| knows(lab, 1, at)));
+        (machines..lab.machines().len())
             .step_by(2)
             .for_each(|at| shut_down(lab, at));
-        lab.machines.truncate(machines);
-        lab.applicants.truncate(applicants);
+        lab.world.truncate_machines(machines);
+        lab.applicants = applicants;
         lab.run(MINUTE);
-        lab.sent.clear();
+        lab.forget_sent();
     }
     lab.run(LEASE + MINUTE);
 }
 
 /// The numbers of things that a machine holds, and the size of its state files in bytes.
 fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
-    let node = &lab.machines[at].node;
+    let node = lab.node(at);
     let registry = node.components().directory.registry();
     let remembered = |kind: Kind| {
         registry
@@ -357,7 +349,7 @@ fn state_of(lab: &Lab, at: usize) -> ([usize; 6], usize) {
         assert!(stored.items <= 2 * stored.records.len());
         directory::state::encode_records(stored.records.iter()).len()
     };
-    (counts, lab.machines[at].files.iter().map(size).sum())
+    (counts, lab[at].disk.files.iter().map(size).sum())
 }
 
 fn assert_state_is_bounded(joins: u16) {

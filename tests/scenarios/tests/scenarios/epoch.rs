@@ -1,7 +1,7 @@
 //! Epochs of the network secret: members get the new secret, revoked nodes do not, and offline
 //! members catch up.
 
-use super::lab::Store;
+use super::lab::{Disk, Store};
 use crate::authority::revocation;
 use crate::lab::{Flight, Lab, enter_dht};
 use component::Event;
@@ -39,17 +39,17 @@ fn secret(lab: &mut Lab, at: usize) -> [u8; 32] {
 
 /// The epoch of the latest key in a machine's ledger.
 fn committed(lab: &Lab, at: usize) -> u32 {
-    let ledger = &lab.machines[at].node.membership().members().ledger();
+    let ledger = &lab.node(at).membership().members().ledger();
     ledger.network_key().unwrap().epoch
 }
 
 fn cut_off(lab: &mut Lab, at: usize) {
-    let remote = lab.machines[at].remote;
-    lab.lose = Box::new(move |flight| flight.from == remote || flight.to == remote);
+    let remote = lab.remote(at);
+    lab.lose(move |flight| flight.from == remote || flight.to == remote);
 }
 
 fn heal(lab: &mut Lab) {
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
 }
 
 /// Starts a new epoch by enrolling a member with this name and revoking it.
@@ -85,7 +85,7 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
     for at in 1..3 {
         assert_eq!(secret(&mut lab, at), secret(&mut lab, 0));
         assert_eq!(committed(&lab, at), 2);
-        assert!(lab.machines[at].events.contains(&Event::Epoch(2)));
+        assert!(lab[at].outputs.events.contains(&Event::Epoch(2)));
     }
     assert_eq!(
         secret(&mut lab, 3),
@@ -100,7 +100,7 @@ fn a_revocation_gives_all_others_a_new_secret_at_once() {
 #[test]
 fn a_new_secret_is_used_only_after_its_entry_is_on_disk() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[0].disk = None;
+    lab.set_disk(0, Disk::Stalls);
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.finish_writes(0);
@@ -108,7 +108,7 @@ fn a_new_secret_is_used_only_after_its_entry_is_on_disk() {
     assert_eq!((committed(&lab, 0), committed(&lab, 1)), (2, 1));
     assert_eq!(epoch(&lab, 0), 1);
 
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     lab.finish_writes(0);
     lab.run(SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (2, 2));
@@ -131,7 +131,7 @@ fn secret_and_entry_survive_a_kill_at_any_moment() {
     }
     assert!(lab.connected(0, 1));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
-    let stored = &lab.machines[1].network().secrets;
+    let stored = &lab.network(1).secrets;
     assert_eq!(
         stored.earlier().len(),
         1,
@@ -142,12 +142,12 @@ fn secret_and_entry_survive_a_kill_at_any_moment() {
 #[test]
 fn a_full_disk_only_delays_the_new_secret() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     lab.command(2, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
     lab.run(10 * SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (1, 1));
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     lab.run(20 * SECOND);
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1)), (2, 2));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
@@ -194,15 +194,15 @@ fn another_admin_rotates_the_secret_if_the_revoking_admin_vanishes() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     lab.run(3 * SECOND);
-    lab.machines[0].disk = None;
+    lab.set_disk(0, Disk::Stalls);
     lab.command(0, |node, now| node.membership_mut().revoke("d", now))
         .unwrap();
     lab.finish_writes(0);
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(15 * SECOND);
     assert_eq!((epoch(&lab, 1), epoch(&lab, 2)), (2, 2));
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     lab.restart(0);
     lab.run(10 * SECOND);
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 1));
@@ -213,7 +213,7 @@ fn another_admin_rotates_the_secret_if_the_revoking_admin_vanishes() {
 fn a_node_reconnects_after_missing_one_or_many_epochs() {
     for rolls in [1, 3, EARLIER_SECRETS_MAX] {
         let mut lab = Lab::with(&["b", "c"]);
-        lab.machines[2].is_up = false;
+        lab.pause(2);
         (0..rolls).for_each(|n| roll(&mut lab, &format!("x{n}")));
         lab.restart(2);
         lab.run(3 * SECOND);
@@ -230,7 +230,7 @@ fn a_node_reconnects_after_missing_one_or_many_epochs() {
 #[test]
 fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     roll(&mut lab, "x");
     lab.restart(1);
     // Enough for a cookie, the handshake, the entries and a request, but not for a retry.
@@ -242,12 +242,12 @@ fn a_peer_with_an_earlier_secret_receives_the_latest_at_once() {
 fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
     for rolls in [1, 4] {
         let mut lab = Lab::with(&["b", "c"]);
-        lab.machines[2].is_up = false;
+        lab.pause(2);
         (0..rolls).for_each(|n| roll(&mut lab, &format!("x{n}")));
         // After their restart, the peers do not know which secret the offline node used last.
         lab.restart(0);
         lab.restart(1);
-        let c = lab.machines[2].remote;
+        let c = lab.remote(2);
         let begins = move |flight: &Flight| {
             flight.from == c
                 && matches!(
@@ -255,7 +255,7 @@ fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
                     Some(Datagram::Initiation(_))
                 )
         };
-        lab.lose = Box::new(begins);
+        lab.lose(begins);
         lab.restart(2);
         lab.run(5 * SECOND);
         assert!(lab.connected(2, 0) || lab.connected(2, 1), "{rolls}");
@@ -266,10 +266,10 @@ fn a_returning_node_is_found_by_peers_that_it_cannot_find() {
 #[test]
 fn a_node_reconnects_after_its_peers_have_forgotten_its_secret() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     for n in 0..EARLIER_SECRETS_MAX + 6 {
         roll(&mut lab, &format!("x{n}"));
-        lab.machines.truncate(2);
+        lab.world.truncate_machines(2);
     }
 
     lab.restart(0);
@@ -289,7 +289,7 @@ fn the_first_retry_after_a_partition_succeeds_although_both_sides_have_rotated()
             lab.enrol(name);
         }
         lab.run(5 * SECOND);
-        lab.machines.truncate(2);
+        lab.world.truncate_machines(2);
 
         cut_off(&mut lab, 1);
         for (n, name) in names.iter().enumerate() {
@@ -313,8 +313,8 @@ fn the_first_retry_after_a_partition_succeeds_although_both_sides_have_rotated()
 #[test]
 fn partitioned_nodes_keep_communicating_under_their_old_secret() {
     let mut lab = Lab::with(&["b", "c", "d"]);
-    let apart = [lab.machines[2].remote, lab.machines[3].remote];
-    lab.lose = Box::new(move |flight| apart.contains(&flight.from) != apart.contains(&flight.to));
+    let apart = [lab.remote(2), lab.remote(3)];
+    lab.lose(move |flight| apart.contains(&flight.from) != apart.contains(&flight.to));
     roll(&mut lab, "x");
     lab.send(2, 3, b"still here");
     lab.run(SECOND);
@@ -331,12 +331,8 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     let d = lab.enrol("d");
     let e = lab.enrol("e");
     lab.run(5 * SECOND);
-    let side = [
-        lab.machines[0].remote,
-        lab.machines[2].remote,
-        lab.machines[d].remote,
-    ];
-    lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
+    let side = [lab.remote(0), lab.remote(2), lab.remote(d)];
+    lab.lose(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     lab.command(0, |node, now| node.membership_mut().revoke("d", now))
         .unwrap();
     lab.command(1, |node, now| node.membership_mut().revoke("e", now))
@@ -345,8 +341,8 @@ fn concurrent_epochs_of_two_admins_converge_after_a_partition() {
     assert_eq!((epoch(&lab, 0), epoch(&lab, 1), epoch(&lab, 2)), (2, 2, 2));
     assert_ne!(secret(&mut lab, 0), secret(&mut lab, 1));
     assert_eq!(secret(&mut lab, 0), secret(&mut lab, 2));
-    lab.machines[d].is_up = false;
-    lab.machines[e].is_up = false;
+    lab.pause(d);
+    lab.pause(e);
     heal(&mut lab);
     lab.run(90 * SECOND);
     for at in 0..3 {
@@ -430,7 +426,7 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(SECOND);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     let old = lab.command(2, |node, _| {
         node.components()
             .membership
@@ -440,9 +436,9 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
             .current()
             .clone()
     });
-    let from = lab.machines[2].remote;
-    let to = lab.machines[1].remote;
-    let keys = MacKeys::of_receiver(&old, &lab.machines[1].noise_key());
+    let from = lab.remote(2);
+    let to = lab.remote(1);
+    let keys = MacKeys::of_receiver(&old, &lab[1].identity.noise_key());
     let flood = |lab: &mut Lab, count: u32| {
         for sender in 0..count {
             let bytes = write_initiation(sender, b"", &keys, None);
@@ -478,7 +474,7 @@ fn a_revoked_node_passes_only_the_restricted_mac1_check() {
 fn messages_under_earlier_secrets_are_accepted_again_after_the_node_has_run() {
     let mut lab = Lab::with(&["b"]);
     roll(&mut lab, "x");
-    let keys = lab.machines[0].tables.mac1_keys.clone();
+    let keys = lab.tables(0).mac1_keys.clone();
     let accept_first_epoch = || keys.admit(1, |_| true);
     while accept_first_epoch().is_ok() {}
     assert_eq!(accept_first_epoch(), Err(DropReason::HandshakeFlood));
@@ -489,7 +485,7 @@ fn messages_under_earlier_secrets_are_accepted_again_after_the_node_has_run() {
 #[test]
 fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(SECOND);
@@ -507,13 +503,13 @@ fn a_node_revoked_while_down_is_rejected_by_name_and_learns_nothing() {
 #[test]
 fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
     let mut lab = Lab::with(&["b", "c", "d"]);
-    lab.machines[3].is_up = false;
+    lab.pause(3);
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(SECOND);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     let beacon = |lab: &mut Lab, at: usize| {
-        lab.sent.clear();
+        lab.forget_sent();
         let carriers = overlay::Carriers {
             lan: true,
             dht: false,
@@ -522,7 +518,7 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
             node.peering_mut().handle_carriers(carriers, now)
         });
         let is_beacon = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::AddressRecord(h)) if h.stage == AddressRecordStage::Beacon);
-        let found = lab.sent.iter().find(is_beacon).cloned();
+        let found = lab.sent().iter().find(is_beacon).cloned();
         found.expect("a beacon must be sent")
     };
     let have = beacon(&mut lab, 0);
@@ -546,8 +542,8 @@ fn address_records_work_for_returning_nodes_but_not_for_revoked_ones() {
         "the first secret must not open the beacon"
     );
     // The returning member cannot read the others' beacons either, but they can read its beacons.
-    let c = lab.machines[3].remote;
-    lab.lose = Box::new(move |flight| {
+    let c = lab.remote(3);
+    lab.lose(move |flight| {
         flight.from == c
             && matches!(
                 Datagram::parse(&flight.bytes),
@@ -623,7 +619,7 @@ fn a_newcomer_gets_the_latest_secret_and_talks_to_all() {
 /// The third machine is off, and has missed three secrets.
 fn scattered_after_new_secrets() -> Lab {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     (0..3).for_each(|n| roll(&mut lab, &format!("x{n}")));
     // All machines have moved.
     lab.carry(0, 70);
@@ -688,16 +684,16 @@ fn an_admin_that_another_has_revoked_without_the_root_key_still_gets_the_secret(
 fn initiations_to_a_silent_peer_use_few_secrets_at_a_time() {
     let mut lab = Lab::with(&["b"]);
     // It answers knocks, but no initiation.
-    let deaf = lab.machines[1].remote;
-    lab.lose = Box::new(move |flight| {
+    let deaf = lab.remote(1);
+    lab.lose(move |flight| {
         [flight.from, flight.to].contains(&deaf) && !nat::stun::looks_like_stun(&flight.bytes)
     });
     (0..4).for_each(|n| roll(&mut lab, &format!("x{n}")));
     lab.run(120 * SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(120 * SECOND);
     // The revoked nodes send initiations to it too, so count only the founder's.
-    let [from, to] = [0, 1].map(|at| lab.machines[at].remote);
+    let [from, to] = [0, 1].map(|at| lab.remote(at));
     let is_initiation = |flight: &&Flight| {
         (flight.from, flight.to) == (from, to)
             && matches!(
@@ -705,7 +701,7 @@ fn initiations_to_a_silent_peer_use_few_secrets_at_a_time() {
                 Some(Datagram::Initiation(_))
             )
     };
-    let count = lab.sent.iter().filter(is_initiation).count();
+    let count = lab.sent().iter().filter(is_initiation).count();
     // One attempt every 30 s to 37.5 s, under the latest secret, the one that the peer last used,
     // and up to two more.
     assert!((4..=16).contains(&count), "{count}");

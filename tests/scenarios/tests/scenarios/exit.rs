@@ -43,7 +43,7 @@ pub(super) fn came_by(lab: &mut Lab, from: usize, site: &str) -> Option<usize> {
         .unwrap();
     lab.outbound(from, &packet(own, ip(site), b"hello"));
     lab.run(SECOND / 10);
-    (0..lab.machines.len()).find(|at| lab.received(*at) == [b"hello"])
+    (0..lab.machines().len()).find(|at| lab.received(*at) == [b"hello"])
 }
 
 /// Whether a packet to a site is dropped, and its sender receives an error.
@@ -126,21 +126,21 @@ fn internet_traffic_passes_through_the_selected_exit_in_both_directions() {
         );
     }
     assert_eq!(lab.drops(2, DropReason::SourceCheck), 2);
-    assert_eq!(lab.machines[1].host_routes.served.len(), 2);
-    let selected = lab.machines[2].node.naming().select_exit("b").unwrap();
+    assert_eq!(lab[1].outputs.host_routes.served.len(), 2);
+    let selected = lab.node(2).naming().select_exit("b").unwrap();
     assert_eq!(selected.node, lab.id(1));
     choose(&mut lab, 2, Some(1));
     for site in SITES {
         assert_eq!(came_by(&mut lab, 2, site), Some(1));
         assert!(is_answered(&mut lab, 1, 2, site));
     }
-    let view = lab.machines[2].node.naming().exit().unwrap();
+    let view = lab.node(2).naming().exit().unwrap();
     assert_eq!(
         (view.state, view.families),
         (ExitState::Reached, ByFamily { v4: true, v6: true })
     );
     assert!(
-        lab.machines[2].node.naming().routes().is_empty(),
+        lab.node(2).naming().routes().is_empty(),
         "an exit must not be listed as a subnet"
     );
     choose(&mut lab, 2, None);
@@ -167,10 +167,8 @@ fn private_and_mesh_addresses_are_not_routed_through_an_exit() {
     // If a node sends them anyway, the exit drops them.
     let own = lab.mesh(2)[0];
     let near = ip("192.168.1.1");
-    let liar = lab.machines[2]
-        .tables
-        .with_spoofed_route(own, near, lab.mesh(1)[0]);
-    lab.machines[2].tables = liar.into();
+    let liar = lab.tables(2).with_spoofed_route(own, near, lab.mesh(1)[0]);
+    lab[2].set_tables(liar.into());
     lab.outbound(2, &packet(own, near, b"router"));
     lab.run(SECOND / 10);
     assert_eq!(lab.received(1), Vec::<Vec<u8>>::new());
@@ -207,7 +205,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
             .find(|problem| problem.contains("uses the exit b"))
     };
     assert_eq!(problem(&lab), None);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(60 * SECOND);
     assert_eq!(came_by(&mut lab, 2, SITES[0]), None);
     assert!(problem(&lab).unwrap().contains("does not answer"));
@@ -223,10 +221,7 @@ fn a_lost_exit_is_reported_and_not_replaced() {
         .unwrap();
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));
-    assert_eq!(
-        lab.machines[2].node.naming().exit().unwrap().state,
-        ExitState::Gone
-    );
+    assert_eq!(lab.node(2).naming().exit().unwrap().state, ExitState::Gone);
     choose(&mut lab, 2, Some(3));
     assert_eq!(
         (came_by(&mut lab, 2, SITES[0]), problem(&lab)),
@@ -254,13 +249,13 @@ fn with_two_exits(choice: impl FnOnce(&Lab) -> ExitChoice) -> Lab {
 #[test]
 fn the_next_exit_takes_over_within_five_seconds_until_the_first_returns() {
     let mut lab = with_two_exits(|lab| ExitChoice::Ordered(vec![lab.id(3), lab.id(1)]));
-    let roles_of_b = |lab: &Lab| lab.machines[2].node.naming().roles_of(&lab.id(1));
+    let roles_of_b = |lab: &Lab| lab.node(2).naming().roles_of(&lab.id(1));
     assert_eq!(came_by(&mut lab, 2, SITES[0]), Some(3));
     let d = || "d".to_owned();
     assert_eq!(roles_of_b(&lab), [RoleReason::StandbyExit { current: d() }]);
 
     lab.run(60 * SECOND);
-    lab.machines[3].is_up = false;
+    lab.pause(3);
     assert!(time_until_it_leaves_by(&mut lab, 2, 1) < 5 * SECOND);
     assert!(is_answered(&mut lab, 1, 2, SITES[0]));
     assert_eq!(
@@ -327,7 +322,7 @@ fn the_fastest_exit_is_replaced_when_it_fails_and_its_successor_stays() {
     approve(&mut lab, "d", true);
     let first = came_by(&mut lab, 2, SITES[0]).unwrap();
     let second = if first == 1 { 3 } else { 1 };
-    lab.machines[first].is_up = false;
+    lab.pause(first);
     assert!(time_until_it_leaves_by(&mut lab, 2, second) < 5 * SECOND);
 
     lab.restart(first);
@@ -358,13 +353,13 @@ fn only_approved_exits_carry_traffic_once_an_admin_requires_that() {
     lab.run(SECOND);
     assert!(stays(&mut lab, 2, SITES[0]));
     assert!(lab.problems(1).join("").contains("exit approve b"));
-    let routes = lab.machines[1].node.snapshot().routes();
+    let routes = lab.node_mut(1).snapshot().routes();
     assert!(
         !routes.is_behind_host(ip(SITES[0])),
         "b must refuse old versions too"
     );
     assert_eq!(
-        lab.machines[2].node.naming().select_exit("b"),
+        lab.node(2).naming().select_exit("b"),
         Err(CommandError::ExitNotApproved("b".parse().unwrap()))
     );
 
@@ -378,7 +373,7 @@ fn only_approved_exits_carry_traffic_once_an_admin_requires_that() {
 fn only_an_advertised_exit_can_be_selected() {
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &["::/0"]);
-    let node = &lab.machines[2].node;
+    let node = lab.node(2);
     assert_eq!(
         node.naming().select_exit("a"),
         Err(CommandError::NoExit("a".parse().unwrap()))

@@ -37,7 +37,7 @@ fn lab(users: &[&str], rate_max: Option<u64>) -> Lab {
     set_rate(&mut lab, rate_max);
     lab.run(SECOND);
     let exit = lab.id(EXIT);
-    for user in 2..lab.machines.len() {
+    for user in 2..lab.machines().len() {
         lab.command(user, |node, now| {
             node.naming_mut().handle_exit(Some(exit.into()), now)
         });
@@ -54,7 +54,7 @@ fn set_rate(lab: &mut Lab, rate_max: Option<u64>) {
 
 /// Sends one packet from or to a user.
 fn send(lab: &mut Lab, way: Way, user: usize) {
-    let own = lab.machines[user].tables.own_addresses()[0];
+    let own = lab.tables(user).own_addresses()[0];
     let payload = [7; LENGTH - 20];
     let (at, packet) = match way {
         Way::ToTheInternet => (user, packet(own, site(), &payload)),
@@ -66,14 +66,14 @@ fn send(lab: &mut Lab, way: Way, user: usize) {
 
 /// Bytes delivered from or to each user since the last reading.
 fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
-    let users = 2..lab.machines.len();
+    let users = 2..lab.machines().len();
     let to_all = |packets: Vec<Vec<u8>>| packets.iter().map(|packet| packet.len() as u64).sum();
     match way {
         Way::Back => users
-            .map(|user| to_all(std::mem::take(&mut lab.machines[user].tun)))
+            .map(|user| to_all(std::mem::take(&mut lab[user].outputs.tun)))
             .collect(),
         Way::ToTheInternet => {
-            let packets = std::mem::take(&mut lab.machines[EXIT].tun);
+            let packets = std::mem::take(&mut lab[EXIT].outputs.tun);
             let of = |user: usize| {
                 let IpAddr::V4(own) = lab.mesh(user)[0] else {
                     panic!("the first is IPv4")
@@ -94,9 +94,9 @@ fn take_arrived(lab: &mut Lab, way: Way) -> Vec<u64> {
 fn load(lab: &mut Lab, way: Way, rates: &[u64], time: Duration) -> (Vec<u64>, Vec<u64>) {
     take_arrived(lab, way);
     let mut offered = vec![0; rates.len()];
-    let end = lab.now + time;
+    let end = lab.now() + time;
     let mut due = vec![0; rates.len()];
-    while lab.now < end {
+    while lab.now() < end {
         for (user, rate) in rates.iter().enumerate() {
             due[user] += rate * TICK.as_millis() as u64;
             while due[user] >= LENGTH as u64 * 1000 {
@@ -168,7 +168,7 @@ fn a_superpacket_is_charged_in_full_and_its_excess_carries_over() {
     let own = lab.mesh(2)[0];
     // Five times the budget of an interval.
     let long = packet(site(), own, &vec![7; 50_000]);
-    let tables = |lab: &Lab| lab.machines[EXIT].tables.clone();
+    let tables = |lab: &Lab| lab.tables(EXIT).clone();
     let share = |lab: &Lab| {
         let tables = tables(lab);
         let position = tables.routes.table.lookup(own).unwrap();
@@ -187,7 +187,7 @@ fn a_superpacket_is_charged_in_full_and_its_excess_carries_over() {
 fn an_exit_is_unlimited_without_a_rate_and_applies_a_new_rate_at_once() {
     let mut lab = lab(&["c", "d"], None);
     for way in [Way::ToTheInternet, Way::Back] {
-        assert!(lab.machines[EXIT].tables.routes.shares.is_empty());
+        assert!(lab.tables(EXIT).routes.shares.is_empty());
         let (offered, arrived) = load(&mut lab, way, &[400_000, 400_000], SECOND);
         assert_eq!(arrived, offered);
         for rate in [RATE, RATE * 2, RATE / 2] {
@@ -207,7 +207,7 @@ fn an_exit_is_unlimited_without_a_rate_and_applies_a_new_rate_at_once() {
 #[test]
 fn budgets_apply_only_to_exit_traffic_on_exits() {
     let mut lab = lab(&["c"], Some(RATE));
-    assert!(!lab.machines[EXIT].tables.routes.shares.is_empty());
+    assert!(!lab.tables(EXIT).routes.shares.is_empty());
     for _ in 0..200 {
         lab.send(2, EXIT, &[7; 1000]);
         lab.send(EXIT, 2, &[7; 1000]);
@@ -220,16 +220,16 @@ fn budgets_apply_only_to_exit_traffic_on_exits() {
     lab.command(EXIT, |node, now| {
         node.naming_mut().handle_offers(vec![], now)
     });
-    assert!(lab.machines[EXIT].tables.routes.shares.is_empty());
+    assert!(lab.tables(EXIT).routes.shares.is_empty());
 }
 
 #[test]
 fn an_idle_exit_sleeps_and_wakes_for_either_direction() {
     let mut lab = lab(&["c"], Some(RATE));
     let wake_ups = |lab: &mut Lab| {
-        let before = lab.machines[EXIT].wake_ups;
+        let before = lab[EXIT].activity.wakes;
         lab.run(30 * SECOND);
-        lab.machines[EXIT].wake_ups - before
+        lab[EXIT].activity.wakes - before
     };
     lab.run(30 * SECOND);
     let idle = wake_ups(&mut lab);
@@ -249,18 +249,13 @@ fn an_idle_exit_sleeps_and_wakes_for_either_direction() {
 #[test]
 fn a_lost_budget_notice_does_not_block_a_user() {
     let mut lab = lab(&["c"], Some(RATE));
-    let position = lab.machines[EXIT]
-        .tables
+    let position = lab
+        .tables(EXIT)
         .routes
         .table
         .lookup(lab.mesh(2)[0])
         .unwrap();
-    let share = lab.machines[EXIT]
-        .tables
-        .routes
-        .share(position)
-        .unwrap()
-        .clone();
+    let share = lab.tables(EXIT).routes.share(position).unwrap().clone();
     while share.got.take(LENGTH) {}
     assert!(
         share.got.should_notify(),

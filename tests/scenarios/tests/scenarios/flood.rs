@@ -25,7 +25,7 @@ const TURNS: u32 = 10_000;
 fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     lab.run(10 * SECOND);
-    let before = lab.sent.len();
+    let before = lab.sent().len();
     let evil = lab.id(1);
     let name = "web".parse().unwrap();
     let key = key_of_claim(evil, &name);
@@ -34,7 +34,7 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
         name,
         sharing: Sharing::Owner,
     };
-    let signing = lab.machines[1].identity().signing.clone();
+    let signing = lab[1].identity.clone().signing.clone();
     // Send to one neighbour only, so that the other nodes depend on its forwarding.
     let neighbour = lab.id(0);
     let mut sequence = 1 << 40;
@@ -65,12 +65,12 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
         });
         lab.run(TURN);
     }
-    let from = lab.machines[1].remote;
-    let others = lab.sent[before..]
+    let from = lab.remote(1);
+    let others = lab.sent()[before..]
         .iter()
         .filter(|flight| flight.from != from)
         .count();
-    let evils = lab.sent[before..].len() - others;
+    let evils = lab.sent()[before..].len() - others;
     // Each forwarded record goes to at most two other nodes. Forwarding all records would more than
     // double the count.
     let passed_on =
@@ -82,8 +82,7 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     );
     lab.run(10 * SECOND);
     let held = |at: usize| {
-        lab.machines[at]
-            .node
+        lab.node(at)
             .components()
             .directory
             .registry()
@@ -95,18 +94,8 @@ fn a_flood_of_record_updates_is_rate_limited_and_converges() {
     // Its Node receives the record and withdraws it, so the withdrawal is the latest version.
     assert!(held(0) >= sequence && (1..4).all(|at| held(at) == held(0)));
     assert_eq!(
-        lab.machines[0]
-            .node
-            .components()
-            .directory
-            .registry()
-            .digest(),
-        lab.machines[2]
-            .node
-            .components()
-            .directory
-            .registry()
-            .digest()
+        lab.node(0).components().directory.registry().digest(),
+        lab.node(2).components().directory.registry().digest()
     );
 }
 
@@ -123,7 +112,7 @@ fn forged(n: u32) -> Remote {
 
 fn sent_to(lab: &Lab, since: usize, is_target: impl Fn(Remote) -> bool) -> (usize, usize) {
     // Datagrams with a low TTL do not arrive.
-    let flights = lab.sent[since..]
+    let flights = lab.sent()[since..]
         .iter()
         .filter(|flight| flight.ttl.is_none() && is_target(flight.to));
     flights.fold((0, 0), |(count, bytes), flight| {
@@ -135,11 +124,11 @@ fn sent_to(lab: &Lab, since: usize, is_target: impl Fn(Remote) -> bool) -> (usiz
 fn a_flood_of_replayed_initiations_disturbs_no_session() {
     let mut lab = Lab::with(&["b", "c", "d"]);
     for at in 0..4 {
-        lab.machines[at].rekey_after = 4 * SECOND;
+        lab[at].rekey_after = 4 * SECOND;
         lab.restart(at);
         lab.run(SECOND);
     }
-    let a = lab.machines[0].remote;
+    let a = lab.remote(0);
     let is_initiation = |flight: &&Flight| {
         flight.to == a
             && matches!(
@@ -148,7 +137,7 @@ fn a_flood_of_replayed_initiations_disturbs_no_session() {
             )
     };
     // Replay the latest initiation of a connected peer, from its own address and from spoofed ones.
-    let old = lab.sent.iter().rfind(is_initiation).unwrap().clone();
+    let old = lab.sent().iter().rfind(is_initiation).unwrap().clone();
     let mut sessions = BTreeMap::<usize, Vec<u32>>::new();
     for tenth in 0..80 {
         for n in 0..2000 {
@@ -195,7 +184,7 @@ fn a_flood_with_a_used_invite_does_not_block_new_invites() {
     lab.run(ENROLMENT_LIFE + SECOND);
     // The invite is used by now. Its holder floods the issuer with first messages and never
     // continues.
-    let first = lab.sent.iter().rfind(
+    let first = lab.sent().iter().rfind(
         |flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage == 1),
     );
     let first = first.unwrap().clone();
@@ -229,11 +218,11 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
     let mut lab = Lab::with(&["b"]);
     let invite = lab.invite(0, &any_member());
     lab.run(SECOND);
-    let before = lab.sent.len();
+    let before = lab.sent().len();
     lab.apply(&invite, "c");
     lab.run(SECOND);
     let of_joiner = |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(e)) if e.stage % 2 == 1);
-    let heard: Vec<Flight> = lab.sent[before..]
+    let heard: Vec<Flight> = lab.sent()[before..]
         .iter()
         .filter(of_joiner)
         .cloned()
@@ -241,7 +230,7 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
     let to_both: Vec<Flight> = (0..2)
         .flat_map(|at| heard.iter().map(move |flight| (at, flight)))
         .map(|(at, flight)| Flight {
-            to: lab.machines[at].remote,
+            to: lab.remote(at),
             ..flight.clone()
         })
         .collect();
@@ -249,7 +238,7 @@ fn enrolment_replies_are_at_most_half_the_size_of_requests() {
         to_both.len() >= 4,
         "the first and third messages must be replayed to both machines"
     );
-    let since = lab.sent.len();
+    let since = lab.sent().len();
     let mut came = 0;
     for n in 0..10 {
         for flight in &to_both {
@@ -287,9 +276,9 @@ fn aimed(others: usize, minutes: usize) -> Vec<usize> {
             .handle_candidates((1..=8).map(victim).collect(), now)
     });
     lab.run(2 * SECOND);
-    lab.machines[others].is_up = false;
+    lab.pause(others);
     let minute = |_| {
-        let since = lab.sent.len();
+        let since = lab.sent().len();
         lab.run(60 * SECOND);
         sent_to(&lab, since, is_victim).0
     };
@@ -311,14 +300,12 @@ fn traffic_to_a_falsely_advertised_address_is_bounded() {
 #[test]
 fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
     let mut lab = Lab::with(&["b", "c", "d", "e"]);
-    let callers: Vec<Remote> = lab.machines.iter().map(|machine| machine.remote).collect();
+    let callers = lab.remotes();
     // The attacker reaches the others only through the first node.
     let caller = callers[1];
     let others = callers[2..].to_vec();
     let is_direct = move |one, other| one == caller && others.contains(&other);
-    lab.lose = Box::new(move |flight| {
-        is_direct(flight.from, flight.to) || is_direct(flight.to, flight.from)
-    });
+    lab.lose(move |flight| is_direct(flight.from, flight.to) || is_direct(flight.to, flight.from));
     lab.run(60 * SECOND);
     assert!((2..5).all(|at| lab.connected(1, at)));
     let victim = |port: u16| Candidate::new(([203, 0, 113, 5], port).into()).unwrap();
@@ -328,7 +315,7 @@ fn traffic_to_a_victim_named_in_punch_requests_is_bounded() {
     };
     let ids: Vec<_> = (2..5).map(|at| lab.id(at)).collect();
     let mut minute = |minute: u64| {
-        let since = lab.sent.len();
+        let since = lab.sent().len();
         for second in 0..60 {
             let nonce = minute * 60 + second;
             let profile = NatProfile {
@@ -375,8 +362,8 @@ fn empty_summaries_trigger_a_bounded_stream_of_records() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(10 * SECOND);
     let a = lab.id(0);
-    let b = lab.machines[1].remote;
-    let signing = lab.machines[2].identity().signing.clone();
+    let b = lab.remote(1);
+    let signing = lab[2].identity.clone().signing.clone();
     let owner = lab.id(2);
     for n in 0..100 {
         let name: wire::Name = format!("service-{n}").parse().unwrap();
@@ -397,9 +384,9 @@ fn empty_summaries_trigger_a_bounded_stream_of_records() {
             node.consume_record(record.bytes(), Some(0), None, now)
         });
     }
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.run(SECOND);
-    let since = lab.sent.len();
+    let since = lab.sent().len();
     let seconds = 20;
     for _ in 0..seconds * 50 {
         let everything = Message::Have {
@@ -420,7 +407,7 @@ fn an_oversized_circuit_route_is_dropped_before_parsing() {
     let mut lab = Lab::with(&["b"]);
     let a = lab.id(0);
     let origin = lab.id(1);
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     for (hops, is_read) in [(ROUTE_MAX, true), (1900, false)] {
         let route = (0..hops).map(|n| wire::NodeId([n as u8; 32])).collect();
         let open = Message::CircuitOpen {
@@ -432,9 +419,9 @@ fn an_oversized_circuit_route_is_dropped_before_parsing() {
         lab.command(1, |node, now| node.send(&a, &open, now));
         let Flight {
             from, mut bytes, ..
-        } = lab.sent.last().unwrap().clone();
+        } = lab.sent().last().unwrap().clone();
         // The worker drops the message, so the Node never sees it.
-        let verdict = inbound(&lab.machines[0].tables, &mut bytes, from);
+        let verdict = inbound(lab.tables(0), &mut bytes, from);
         assert_eq!(matches!(verdict, Inbound::Slow(..)), is_read, "{hops} hops");
         assert!(is_read || verdict == Inbound::Drop(DropReason::Control));
     }
@@ -446,8 +433,8 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     lab.run(10 * SECOND);
     let a = lab.id(0);
     let owner = lab.id(1);
-    let signing = lab.machines[1].identity().signing.clone();
-    lab.machines[1].is_up = false;
+    let signing = lab[1].identity.clone().signing.clone();
+    lab.pause(1);
     let name: wire::Name = "web".parse().unwrap();
     let key = key_of_claim(owner, &name);
     let content = Content::Claim {
@@ -455,7 +442,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
         name,
         sharing: Sharing::Owner,
     };
-    let signed_s = lab.machines[0].node.membership().clock().network_s(lab.now);
+    let signed_s = lab.node(0).membership().clock().network_s(lab.now());
     let lease = Lease {
         sequence: 1 << 40,
         not_before_s: signed_s,
@@ -474,8 +461,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     lab.command(2, |node, now| node.send(&a, &lie, now));
     lab.run(45 * SECOND);
     assert!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()
@@ -485,8 +471,7 @@ fn an_overstated_lease_age_does_not_end_another_nodes_service() {
     );
     lab.run(20 * SECOND);
     assert!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()

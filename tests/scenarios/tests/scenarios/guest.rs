@@ -35,8 +35,7 @@ impl Lab {
     }
 
     fn guest(&self, at: usize, guest: &str) -> Option<ZoneGuest> {
-        self.machines[at]
-            .node
+        self.node(at)
             .naming()
             .guests()
             .into_iter()
@@ -70,19 +69,19 @@ fn a_guest_gets_addresses_and_everybody_knows_them() {
             phone.addresses()[0].is_ipv4() && phone.addresses()[1].is_ipv6(),
             "{phone:?}"
         );
-        let zone = lab.machines[at].node.naming().zone();
+        let zone = lab.node(at).naming().zone();
         assert_eq!(
             zone.guest(&name("phone"), None).map(|guest| guest.host),
             Some(lab.id(1))
         );
         assert_eq!(zone.guest_addresses[&phone.addresses()[1]], name("phone"));
     }
-    let hosted = &lab.machines[1].hosted[&0];
+    let hosted = &lab[1].outputs.hosted[&0];
     assert_eq!(
         hosted.v4.map(IpAddr::V4),
         Some(lab.guest_address(0, "phone"))
     );
-    assert_eq!(lab.machines[0].hosted.len(), 0);
+    assert_eq!(lab[0].outputs.hosted.len(), 0);
 }
 
 /// The result for a packet that enters through this port.
@@ -108,16 +107,17 @@ fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
         );
     }
     lab.run(SECOND);
-    assert_eq!(lab.machines[1].for_guests.len(), 2);
+    assert_eq!(lab[1].outputs.for_guests.len(), 2);
     assert!(
-        lab.machines[1]
+        lab[1]
+            .outputs
             .for_guests
             .iter()
             .all(|(guest, bytes)| *guest == 0 && bytes.ends_with(b"to phone"))
     );
 
     let from_phone = packet(addresses[0], lab.mesh(2)[0], b"from phone");
-    let tables = lab.machines[1].tables.clone();
+    let tables = lab.tables(1).clone();
     assert_eq!(lab.outbound(1, &from_phone), Outbound::Sealed);
     let to_host = packet(addresses[1], lab.mesh(1)[1], b"x");
     assert_eq!(
@@ -146,10 +146,8 @@ fn a_guest_exchanges_packets_and_its_address_cannot_be_spoofed() {
     );
     let to_a = lab.mesh(0)[0];
     let to_phone = addresses[0];
-    lab.machines[2].tables = lab.machines[2]
-        .tables
-        .with_spoofed_route(to_phone, to_a, to_a)
-        .into();
+    let liar = lab.tables(2).with_spoofed_route(to_phone, to_a, to_a);
+    lab[2].set_tables(liar.into());
     let before = lab.drops(0, DropReason::SourceCheck);
     assert_eq!(
         lab.outbound(2, &packet(to_phone, to_a, b"I am the phone")),
@@ -168,7 +166,7 @@ fn a_requested_address_is_granted_if_it_is_free() {
     lab.add_guest(1, request("phone", 5, Some("10.7.0.77")))
         .unwrap();
     assert_eq!(
-        lab.machines[1].node.naming().hosted_guests()[&0].v4,
+        lab.node(1).naming().hosted_guests()[&0].v4,
         None,
         "the address must not be used before it is granted"
     );
@@ -288,7 +286,7 @@ fn a_removed_guest_is_gone_everywhere_even_after_a_restart() {
     })
     .unwrap();
     assert!(
-        lab.machines[1].hosted.is_empty(),
+        lab[1].outputs.hosted.is_empty(),
         "the guest must be removed at once"
     );
     assert!(matches!(
@@ -301,7 +299,7 @@ fn a_removed_guest_is_gone_everywhere_even_after_a_restart() {
     lab.run(SECOND);
     assert_eq!(
         (
-            lab.machines[1].for_guests.len(),
+            lab[1].outputs.for_guests.len(),
             lab.drops(1, DropReason::Destination)
         ),
         (0, 1)
@@ -322,13 +320,13 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     for at in 0..3 {
         assert_eq!(lab.guest(at, "phone"), before, "at {at}");
     }
-    assert_eq!(lab.machines[1].node.naming().hosted_guests().len(), 1);
+    assert_eq!(lab.node(1).naming().hosted_guests().len(), 1);
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(2 * SECOND);
     assert!(lab.guest(0, "phone").is_none() && lab.guest(2, "phone").is_none());
     assert!(
-        lab.machines[1].hosted.is_empty(),
+        lab[1].outputs.hosted.is_empty(),
         "a revoked host must have no guests"
     );
     assert_eq!(
@@ -337,8 +335,7 @@ fn guests_survive_restarts_and_end_with_their_hosts_revocation() {
     );
     let record = key_of_guest(lab.id(1), &name("phone"));
     assert!([0, 2].iter().all(|at| {
-        lab.machines[*at]
-            .node
+        lab.node(*at)
             .components()
             .directory
             .registry()
@@ -388,7 +385,7 @@ fn a_host_gets_more_guest_blocks_up_to_a_limit() {
 fn another_admin_grants_guest_addresses_while_the_signer_is_offline() {
     let mut lab = Lab::with_two_admins();
     let c = 2;
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.add_guest(c, request("phone", 5, None)).unwrap();
     lab.run(SECOND);
     assert!(
@@ -411,7 +408,7 @@ fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
         .unwrap();
     }
     lab.run(settle);
-    let web = lab.machines[0].node.naming().guests().remove(1);
+    let web = lab.node(0).naming().guests().remove(1);
     lab.restart(1);
     let again = request("web", 1, Some(&web.addresses()[0].to_string()));
     lab.command(1, |node, now| {
@@ -419,5 +416,5 @@ fn a_transient_guest_ends_with_its_node_and_can_return_with_its_address() {
     })
     .unwrap();
     lab.run(settle);
-    assert_eq!(lab.machines[0].node.naming().guests(), [web]);
+    assert_eq!(lab.node(0).naming().guests(), [web]);
 }

@@ -35,8 +35,7 @@ fn remove(lab: &mut Lab, at: usize, guest: &str) -> Result<GuestRevocation, Comm
 }
 
 fn addresses(lab: &Lab, guest: &str) -> Vec<IpAddr> {
-    lab.machines[HOST]
-        .node
+    lab.node(HOST)
         .membership()
         .select_guest(guest)
         .unwrap()
@@ -54,7 +53,7 @@ fn accepted(lab: &mut Lab, sources: &[IpAddr]) -> usize {
 }
 
 fn knows_phone(lab: &Lab, at: usize) -> bool {
-    let node = &lab.machines[at].node;
+    let node = lab.node(at);
     node.membership().is_guest("phone")
         || node
             .naming()
@@ -66,7 +65,7 @@ fn knows_phone(lab: &Lab, at: usize) -> bool {
 #[test]
 fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
     let mut lab = lab();
-    lab.machines[HOST].is_up = false;
+    lab.pause(HOST);
     remove(&mut lab, 1, "phone").unwrap();
     lab.run(40 * SECOND);
     lab.restart(0);
@@ -74,15 +73,16 @@ fn a_guest_is_removed_while_its_host_is_off_and_the_host_drops_it_later() {
     lab.restart(HOST);
     lab.run(40 * SECOND);
     assert_eq!(
-        lab.machines[HOST]
+        lab[HOST]
+            .outputs
             .hosted
             .values()
             .map(|guest| guest.name.as_str())
             .collect::<Vec<_>>(),
         ["tablet"]
     );
-    let published = lab.machines[0]
-        .node
+    let published = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -118,13 +118,13 @@ fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
     assert!(before > 0);
 
     // Its workers go on with their tables.
-    lab.machines[HOST].is_up = false;
+    lab.pause(HOST);
     remove(&mut lab, 1, "phone.c").unwrap();
     assert_eq!(
         (accepted(&mut lab, &phone), accepted(&mut lab, &tablet)),
         (0, before)
     );
-    assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
+    assert!(lab.node(0).naming().who_is(phone[0]).is_none());
 
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
@@ -136,7 +136,7 @@ fn a_removed_guest_reaches_no_node_through_a_host_that_ignores_the_removal() {
     );
 
     lab.restart(0);
-    assert!(lab.machines[0].node.naming().who_is(phone[0]).is_none());
+    assert!(lab.node(0).naming().who_is(phone[0]).is_none());
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_renamed_guest_keeps_its_addresses_and_loses_no_tags() {
     );
     lab.restart(HOST);
     lab.run(10 * SECOND);
-    assert!(!knows_phone(&lab, 0) && lab.machines[0].node.membership().is_guest("mobile"));
+    assert!(!knows_phone(&lab, 0) && lab.node(0).membership().is_guest("mobile"));
     assert_eq!(
         (accepted(&mut lab, &before), addresses(&lab, "mobile")),
         (2, before)

@@ -36,15 +36,15 @@ fn is_cookie_reply(flight: &Flight) -> bool {
 /// Two machines, of which `b` has just restarted. The log of earlier datagrams is cleared.
 fn restarted_b() -> Lab {
     let mut lab = Lab::with(&["b"]);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.restart(1);
     lab
 }
 
 /// Floods a machine with a member's initiations until other senders need a cookie.
 fn keep_busy(lab: &mut Lab, at: usize) {
-    let secret = lab.machines[at]
-        .node
+    let secret = lab
+        .node(at)
         .components()
         .membership
         .members()
@@ -52,9 +52,9 @@ fn keep_busy(lab: &mut Lab, at: usize) {
         .secrets
         .current()
         .clone();
-    let keys = MacKeys::of_receiver(&secret, &lab.machines[at].noise_key());
+    let keys = MacKeys::of_receiver(&secret, &lab[at].identity.noise_key());
     let from = nat::Remote::udp("198.51.100.1:9".parse().unwrap());
-    let to = lab.machines[at].remote;
+    let to = lab.remote(at);
     for n in 0..INITIATIONS_WITHOUT_COOKIE {
         let bytes = write_initiation(n, b"", &keys, None);
         lab.arrive(&Flight {
@@ -79,10 +79,10 @@ fn simultaneous_initiations_agree_on_one_session() {
     // Both members require a cookie first, so their initiations still cross.
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
-    lab.sent.clear();
+    lab.pause(0);
+    lab.forget_sent();
     // The ML-KEM exchange would replace the session at once. The tests in `secrecy` cover that.
-    lab.lose = Box::new(|flight| {
+    lab.lose(|flight| {
         let is_control = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
         is_control && flight.bytes.len() > 1000
     });
@@ -90,7 +90,10 @@ fn simultaneous_initiations_agree_on_one_session() {
     lab.restart(2);
     lab.run(SECOND);
     assert_eq!(
-        lab.sent.iter().filter(|flight| is_response(flight)).count(),
+        lab.sent()
+            .iter()
+            .filter(|flight| is_response(flight))
+            .count(),
         2
     );
     let a = lab.control_session(1, 2);
@@ -123,12 +126,12 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
     let mut lab = restarted_b();
     lab.run(SECOND);
     let old = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| is_initiation(flight))
         .unwrap()
         .clone();
-    lab.sent.clear();
+    lab.forget_sent();
     let refused = lab.drops(0, DropReason::Handshake);
     let session = lab.session(0, 1).unwrap();
     lab.arrive(&old);
@@ -137,7 +140,7 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
         ..old
     });
     assert_eq!(lab.drops(0, DropReason::Handshake), refused + 2);
-    assert!(lab.sent.is_empty());
+    assert!(lab.sent().is_empty());
     assert_eq!(lab.session(0, 1).unwrap().local_index, session.local_index);
     talk_both_ways(&mut lab);
 }
@@ -145,15 +148,15 @@ fn a_replayed_initiation_gets_no_answer_and_changes_nothing() {
 #[test]
 fn after_an_unused_response_a_few_copies_from_other_paths_are_answered_too() {
     let mut lab = restarted_b();
-    let responder = lab.machines[0].remote;
-    lab.lose = Box::new(move |flight| flight.to == responder || flight.from == responder);
+    let responder = lab.remote(0);
+    lab.lose(move |flight| flight.to == responder || flight.from == responder);
 
     // The copies of each initiation arrive from ten addresses, twice each.
     let mut responses = || {
         let is_next = |flight: &&Flight| flight.to == responder && is_initiation(flight);
         let initiation = loop {
             lab.run(SECOND / 10);
-            if let Some(flight) = lab.sent.iter().find(is_next) {
+            if let Some(flight) = lab.sent().iter().find(is_next) {
                 break flight.clone();
             }
         };
@@ -163,7 +166,7 @@ fn after_an_unused_response_a_few_copies_from_other_paths_are_answered_too() {
                 ..initiation.clone()
             });
         }
-        let sent = std::mem::take(&mut lab.sent);
+        let sent = lab.take_sent();
         sent.iter().filter(|flight| is_response(flight)).count()
     };
     assert_eq!([responses(), responses()], [1, RESPONSE_PATHS_MAX]);
@@ -174,7 +177,7 @@ fn a_late_response_does_not_count_as_a_lost_packet() {
     let mut lab = restarted_b();
     lab.run(SECOND);
     let late = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| is_response(flight))
         .unwrap()
@@ -194,7 +197,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
     let mut lab = restarted_b();
     let caught = Rc::new(RefCell::new(vec![]));
     let catch = caught.clone();
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let is_response = is_response(flight);
         if is_response {
             catch.borrow_mut().push(flight.clone());
@@ -220,7 +223,7 @@ fn a_tampered_response_leaves_the_attempt_alive() {
         assert!(!lab.connected(1, 0), "byte {at}");
     }
     assert!(lab.drops(1, DropReason::BadMac1) > gated);
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.arrive(&truth);
     assert!(lab.connected(1, 0));
     lab.run(SECOND / 4);
@@ -232,12 +235,12 @@ fn a_corrupted_initiation_from_a_member_gets_no_answer() {
     let mut lab = restarted_b();
     lab.run(SECOND);
     let old = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| is_initiation(flight))
         .unwrap()
         .clone();
-    lab.sent.clear();
+    lab.forget_sent();
     for at in (10..400).step_by(3) {
         lab.run(SECOND / 20);
         let mut bytes = old.bytes.clone();
@@ -248,7 +251,7 @@ fn a_corrupted_initiation_from_a_member_gets_no_answer() {
         });
     }
     assert!(
-        !lab.sent
+        !lab.sent()
             .iter()
             .any(|flight| is_response(flight) || is_cookie_reply(flight))
     );
@@ -258,20 +261,20 @@ fn a_corrupted_initiation_from_a_member_gets_no_answer() {
 fn a_cookie_reply_is_answered_at_once() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     keep_busy(&mut lab, 0);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.restart(1);
     lab.run(SECOND / 10);
-    let b = lab.machines[1].remote;
+    let b = lab.remote(1);
     let initiations: Vec<_> = lab
-        .sent
+        .sent()
         .iter()
         .filter(|f| f.from == b && is_initiation(f))
         .cloned()
         .collect();
     assert_eq!(
-        lab.sent
+        lab.sent()
             .iter()
             .filter(|flight| is_cookie_reply(flight))
             .count(),
@@ -295,33 +298,33 @@ fn a_cookie_reply_is_answered_at_once() {
 fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
-    lab.machines[1].is_up = false;
-    let b = lab.machines[1].remote;
+    lab.pause(1);
+    let b = lab.remote(1);
     keep_busy(&mut lab, 0);
-    lab.sent.clear();
-    lab.lose = Box::new(is_cookie_reply);
+    lab.forget_sent();
+    lab.lose(is_cookie_reply);
     lab.restart(1);
     lab.run(SECOND / 10);
     let reply = lab
-        .sent
+        .sent()
         .iter()
         .find(|flight| is_cookie_reply(flight))
         .unwrap()
         .clone();
-    lab.sent.clear();
+    lab.forget_sent();
     lab.arrive(&Flight {
         from: nat::Remote::udp("203.0.113.9:9".parse().unwrap()),
         ..reply.clone()
     });
     assert!(
-        lab.sent.is_empty(),
+        lab.sent().is_empty(),
         "nothing must be sent to an uncontacted address"
     );
     for _ in 0..20 {
         lab.arrive(&reply);
     }
     let answers = lab
-        .sent
+        .sent()
         .iter()
         .filter(|flight| flight.from == b && is_initiation(flight))
         .count();
@@ -335,7 +338,7 @@ fn a_cookie_reply_causes_no_traffic_to_uncontacted_addresses() {
 fn a_forged_cookie_reply_causes_no_traffic() {
     let mut lab = restarted_b();
     let reply = {
-        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&lab.sent[0].bytes) else {
+        let Some(Datagram::Initiation(initiation)) = Datagram::parse(&lab.sent()[0].bytes) else {
             panic!()
         };
         let receiver = initiation.sender;
@@ -347,16 +350,16 @@ fn a_forged_cookie_reply_causes_no_traffic() {
             mac: [3; 16],
         })
     };
-    let from = lab.machines[0].remote;
-    let to = lab.machines[1].remote;
-    lab.sent.clear();
+    let from = lab.remote(0);
+    let to = lab.remote(1);
+    lab.forget_sent();
     lab.arrive(&Flight {
         from,
         to,
         bytes: reply,
         ttl: None,
     });
-    assert!(lab.sent.is_empty());
+    assert!(lab.sent().is_empty());
     assert_eq!(lab.drops(1, DropReason::BadMac1), 1);
 }
 
@@ -370,12 +373,12 @@ fn no_reply_to_an_unproved_address_is_longer_than_half_of_the_initiation() {
     }
     let mut asked_for_cookies = 0;
     for (at, reply) in lab
-        .sent
+        .sent()
         .iter()
         .enumerate()
         .filter(|(_, f)| is_response(f) || is_cookie_reply(f))
     {
-        let initiation = lab.sent[..at]
+        let initiation = lab.sent()[..at]
             .iter()
             .rfind(|f| is_initiation(f) && f.from == reply.to)
             .unwrap();
@@ -404,7 +407,7 @@ fn negotiates_a_cipher_that_is_fast_on_both_sides() {
     ] {
         for slow in [0, 1] {
             let mut lab = Lab::with(&["b"]);
-            lab.machines[slow].suites.clone_from(&suites);
+            lab[slow].suites.clone_from(&suites);
             lab.restart(0);
             lab.restart(1);
             lab.run(SECOND);
@@ -417,7 +420,7 @@ fn negotiates_a_cipher_that_is_fast_on_both_sides() {
 #[test]
 fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(SECOND);
@@ -433,7 +436,8 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     );
     let refused = Event::RefusedBy("a".parse().unwrap(), HandshakeRefusal::Revoked);
     assert_eq!(
-        lab.machines[1]
+        lab[1]
+            .outputs
             .events
             .iter()
             .filter(|event| **event == refused)
@@ -442,7 +446,8 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
     );
     lab.run(60 * SECOND);
     assert_eq!(
-        lab.machines[1]
+        lab[1]
+            .outputs
             .events
             .iter()
             .filter(|event| **event == refused)
@@ -455,14 +460,15 @@ fn a_machine_revoked_while_offline_learns_why_it_is_refused() {
 #[test]
 fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.run(SECOND);
-    lab.latency = SECOND * 9 / 10;
+    lab.set_latency(SECOND * 9 / 10);
     lab.restart(1);
-    lab.machines[0].is_up = true;
+    lab.unpause(0);
     lab.run(15 * SECOND);
     assert!(lab.connected(1, 0) && lab.connected(0, 1));
-    let before = lab.machines[1]
+    let before = lab[1]
+        .outputs
         .events
         .iter()
         .filter(|e| matches!(e, Event::Lost(..)))
@@ -474,7 +480,8 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
     }
     lab.run(2 * SECOND);
     assert_eq!(lab.received(0).len(), 10);
-    let after = lab.machines[1]
+    let after = lab[1]
+        .outputs
         .events
         .iter()
         .filter(|e| matches!(e, Event::Lost(..)))
@@ -484,16 +491,17 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
 
 #[test]
 fn overloaded_peers_exchange_packets_although_a_round_trip_takes_many_seconds() {
-    for (round_trip_s, received_min) in [(6, 31), (8, 31), (12, 10)] {
+    // At 8 s, the moment of the first packet decides whether the secret takes a second attempt.
+    for (round_trip_s, idle_s, received_min) in [(6, 0, 31), (8, 3, 31), (8, 0, 26), (12, 0, 10)] {
         let mut lab = Lab::with(&["b"]);
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         lab.run(SECOND);
-        lab.latency = round_trip_s * SECOND / 2;
+        lab.set_latency(round_trip_s * SECOND / 2);
         lab.restart(0);
         lab.restart(1);
-        lab.machines[0].is_up = true;
         lab.received(0);
-        lab.sent.clear();
+        lab.forget_sent();
+        lab.run(idle_s * SECOND);
 
         for _ in 0..60 {
             lab.send(1, 0, b"hello");
@@ -501,7 +509,7 @@ fn overloaded_peers_exchange_packets_although_a_round_trip_takes_many_seconds() 
         }
         let is_initiation =
             |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-        let initiations = lab.sent.iter().filter(is_initiation).count();
+        let initiations = lab.sent().iter().filter(is_initiation).count();
         let received = lab.received(0).len();
         assert!(received >= received_min, "{received} at {round_trip_s} s");
         assert!(initiations < 25, "{initiations} at {round_trip_s} s");

@@ -35,11 +35,11 @@ impl Forger {
 
     /// Runs the enrolment up to a request that names `node`. Returns whether the issuer answered.
     fn asks_as(mut self, node: NodeId, lab: &mut Lab) -> bool {
-        let to = lab.machines[0].remote;
+        let to = lab.remote(0);
         let from = nat::Remote::udp("198.51.100.1:7".parse().unwrap());
         let answers = Rc::new(RefCell::new(vec![]));
         let catch = answers.clone();
-        lab.lose = Box::new(move |flight| {
+        lab.lose(move |flight| {
             if flight.to == from {
                 catch.borrow_mut().push(flight.bytes.clone());
             }
@@ -101,12 +101,13 @@ fn a_joiner_gets_no_credential_for_an_id_without_its_key() {
 #[test]
 fn a_member_with_stolen_credentials_gets_no_session() {
     let mut lab = Lab::with(&["b", "c"]);
-    let b = lab.machines[1].remote;
-    lab.machines[2].is_up = false;
+    let b = lab.remote(1);
+    lab.pause(2);
     lab.run(REJECT_AFTER);
-    lab.show_credentials_of(2, 1);
+    let stolen = lab.network(1).chain;
     // Otherwise the impostor would find its own credentials in its records.
-    lab.machines[2]
+    lab[2]
+        .disk
         .files
         .remove(&component::state::StateFile::Records);
     // The impostor is first the initiator, then the responder.
@@ -116,7 +117,11 @@ fn a_member_with_stolen_credentials_gets_no_session() {
         } else {
             0
         };
-        lab.restart(at);
+        lab.restart_modified(at, |params| {
+            if at == 2 {
+                params.network.chain = stolen.clone();
+            }
+        });
         lab.run(2 * SECOND);
         assert!(lab.drops(0, DropReason::Credential) > refused);
         assert!(!lab.connected(0, 2));

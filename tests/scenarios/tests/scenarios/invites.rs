@@ -5,7 +5,7 @@ mod hostile;
 mod log;
 mod provisional;
 
-use crate::lab::{Lab, any_member};
+use crate::lab::{Disk, Lab, any_member};
 use crate::log::{assert_has, log};
 use crate::rotation::replacing;
 use component::CommandError;
@@ -38,26 +38,22 @@ fn with_uses(uses: Option<u32>) -> InviteRequest {
 fn invite_and_sleep(lab: &mut Lab, request: &InviteRequest) -> Invite {
     let invite = lab.invite(0, request);
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     invite
 }
 
 /// The same invite with only the address of one machine.
 fn through(lab: &Lab, at: usize, invite: &Invite) -> Invite {
     Invite {
-        addresses: lab.machines[at].remote.candidate().into_iter().collect(),
+        addresses: lab.remote(at).candidate().into_iter().collect(),
         ..invite.clone()
     }
 }
 
 /// Runs until these applicants have an outcome.
 fn finish(lab: &mut Lab, applicants: &[usize]) {
-    let end = lab.now + JOIN_TIME;
-    while lab.now < end
-        && applicants
-            .iter()
-            .any(|at| lab.applicants[*at].outcome.is_none())
-    {
+    let end = lab.now() + JOIN_TIME;
+    while lab.now() < end && applicants.iter().any(|at| lab[*at].joined.is_none()) {
         lab.run(SECOND / 10);
     }
 }
@@ -80,19 +76,19 @@ fn refusal(lab: &mut Lab, invite: &Invite) -> EnrolmentRefusal {
 }
 
 fn chain_of(lab: &Lab, applicant: usize) -> Option<Chain> {
-    Some(lab.applicants[applicant].outcome.clone()?.ok()?.0.chain)
+    Some(lab.outcome(applicant)?.ok()?.0.chain)
 }
 
 /// Separates these machines from the other present ones. Each later machine is on the side that it
 /// first sends to.
 fn partition(lab: &mut Lab, side: &[usize]) {
     let remotes = lab
-        .machines
-        .iter()
+        .remotes()
+        .into_iter()
         .enumerate()
-        .map(|(at, machine)| (machine.remote, side.contains(&at)));
+        .map(|(at, remote)| (remote, side.contains(&at)));
     let mut sides: Vec<(Remote, bool)> = remotes.collect();
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let side_of = |remote| {
             sides
                 .iter()
@@ -110,13 +106,12 @@ fn partition(lab: &mut Lab, side: &[usize]) {
 }
 
 fn heal(lab: &mut Lab) {
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(120 * SECOND);
 }
 
 fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .membership()
         .members()
         .credentials(&lab.id(other))
@@ -125,7 +120,7 @@ fn is_member(lab: &Lab, at: usize, other: usize) -> bool {
 
 /// The number of records about invites that a machine holds.
 fn held(lab: &Lab, at: usize) -> usize {
-    let registry = lab.machines[at].node.components().directory.registry();
+    let registry = lab.node(at).components().directory.registry();
     registry.of_kind(Kind::InviteNote).count()
 }
 
@@ -138,7 +133,7 @@ fn waits(lab: &Lab, name: &str, because: VoidCause) -> bool {
 }
 
 fn state(lab: &Lab, at: usize, invite: &Invite) -> (InviteState, u32) {
-    let views = lab.machines[at].node.membership().invites(lab.now);
+    let views = lab.node(at).membership().invites(lab.now());
     let view = views
         .iter()
         .find(|view| view.terms.id == invite.id)
@@ -193,8 +188,8 @@ fn a_joiner_whose_answer_was_lost_asks_another_admin_and_counts_once() {
     let invite = lab.invite(0, &any_member());
     let lost = lab.apply(&invite, "d");
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
-    let again = lab.apply_as(lab.identity_of(lost), &invite, "d", false);
+    lab.pause(0);
+    let again = lab.apply_as(lab[lost].identity.clone(), &invite, "d", false);
     finish(&mut lab, &[again]);
     let [first, second] = [lost, again].map(|at| chain_of(&lab, at).unwrap().claims().clone());
     assert_eq!((first.name, first.ipv4), (second.name, second.ipv4));
@@ -208,7 +203,7 @@ fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
     let first = join(&mut lab, &invite, "web");
     lab.command(first, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     join(&mut lab, &invite, "db");
     lab.command(1, |node, now| node.membership_mut().revoke("db", now))
         .unwrap();
@@ -222,15 +217,15 @@ fn neither_a_revocation_nor_a_departure_nor_a_restart_gives_a_use_back() {
 fn a_use_that_cannot_be_written_is_refused_and_not_counted() {
     let mut lab = Lab::new();
     let invite = lab.invite(0, &with_uses(Some(2)));
-    lab.machines[0].disk = Some(false);
+    lab.set_disk(0, Disk::Fails);
     let first = lab.apply(&invite, "b");
     lab.run(SECOND);
     assert_eq!(
         lab.refusal_of(first),
         JoinError::Refused(EnrolmentRefusal::Unable)
     );
-    lab.machines[0].disk = Some(true);
-    let again = lab.apply_as(lab.identity_of(first), &invite, "b", true);
+    lab.set_disk(0, Disk::Works);
+    let again = lab.apply_as(lab[first].identity.clone(), &invite, "b", true);
     lab.run(SECOND);
     assert!(chain_of(&lab, again).is_some());
     assert_eq!(state(&lab, 0, &invite), (InviteState::Open, 1));
@@ -249,7 +244,7 @@ fn a_connected_network_admits_one_of_three_that_race_for_the_last_use() {
         }
         lab.run(5 * SECOND);
         let invite = invite_and_sleep(&mut lab, &any_member());
-        lab.machines[0].is_up = is_issuer_up;
+        lab.set_paused(0, !(is_issuer_up));
         let racers = [1, 2, 3].map(|at| {
             let invite = through(&lab, at, &invite);
             lab.apply(&invite, "racer")
@@ -304,7 +299,7 @@ fn a_surplus_machine_is_refused_while_the_admin_that_admitted_it_is_off() {
     let [with_a, with_b] = [0, 1].map(|at| through(&lab, at, &invite));
     let early = join(&mut lab, &with_a, "early");
     let late = join(&mut lab, &with_b, "late");
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     heal(&mut lab);
     assert!(is_member(&lab, 2, early) && !is_member(&lab, 2, late));
 }
@@ -325,7 +320,7 @@ fn any_admin_cancels_an_invite_and_that_outlasts_its_revocation() {
     lab.run(30 * SECOND);
     assert_eq!(state(&lab, 2, &invite), (InviteState::Cancelled, 1));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Cancelled);
     assert!(is_member(&lab, 2, member));
     assert_has(
@@ -365,7 +360,7 @@ fn the_invites_of_a_revoked_or_demoted_admin_end() {
         } else {
             lab.command(0, |node, now| node.membership_mut().revoke("b", now))
                 .unwrap();
-            lab.machines[1].is_up = false;
+            lab.pause(1);
         }
         let applicant = lab.apply(&invite, "d");
         finish(&mut lab, &[applicant]);
@@ -393,7 +388,7 @@ fn an_idle_node_reads_the_notes_only_when_one_has_become_obsolete() {
     let mut lab = Lab::with(&["b"]);
     lab.run(Duration::from_secs(60));
 
-    let membership = lab.machines[1].node.components().membership;
+    let membership = lab.node(1).components().membership;
     let later_s = lab.unix_s() + wire::invite::MEMORY_S;
     assert!(!membership.may_have_obsolete_notes(later_s - 3600));
     assert!(membership.may_have_obsolete_notes(later_s + any_member().life.as_secs()));
@@ -421,7 +416,7 @@ fn public_members_receive_no_mac_keys() {
     let (mut lab, _) = crate::open::garden();
     let invite = lab.invite(0, &any_member());
     lab.run(60 * SECOND);
-    let public = &lab.machines[1].node;
+    let public = lab.node(1);
     assert!(
         public
             .components()
@@ -469,9 +464,9 @@ fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
         } else {
             Lab::with_two_admins()
         };
-        lab.is_lan = way != "relay";
+        lab.world.joiners_multicast = way != "relay";
         let mut invite = invite_and_sleep(&mut lab, &with_uses(Some(50)));
-        lab.machines[0].is_up = matches!(way, "issuer" | "relay");
+        lab.set_paused(0, !(matches!(way, "issuer" | "relay")));
         if way == "relay" {
             invite = through(&lab, 2, &invite);
         }
@@ -502,10 +497,7 @@ fn a_machine_could_return_with_its_own_open_invite_or_with_one_that_replaces_it(
     let replacement = lab.invite(0, &replacing("web"));
     lab.invite(0, &any_member());
     let ids = |lab: &Lab, at| -> BTreeSet<_> {
-        let views = lab.machines[0]
-            .node
-            .membership()
-            .invites_of(&lab.id(at), lab.now);
+        let views = lab.node(0).membership().invites_of(&lab.id(at), lab.now());
         views.iter().map(|view| view.terms.id).collect()
     };
     assert_eq!(ids(&lab, 1), [].into());
@@ -536,7 +528,7 @@ fn a_cancellation_keeps_only_the_ephemeral_machines_that_run() {
     let invite = lab.invite(0, &request);
     let [running, off] = ["running", "off"].map(|name| join(&mut lab, &invite, name));
     lab.command(off, |node, now| node.close(now));
-    lab.machines[off].is_up = false;
+    lab.pause(off);
     lab.run(30 * SECOND);
 
     cancel(&mut lab, 0, &invite);

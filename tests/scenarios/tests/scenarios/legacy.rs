@@ -1,6 +1,6 @@
 //! Machines that were converted from version 0.2, each with its own facts.
 
-use crate::lab::{Lab, any_member};
+use crate::lab::{Lab, any_member, fact};
 use crate::policy::reaches;
 use component::state::{self, StateFile};
 use ledger::{Inherited, LegacyInvite};
@@ -14,7 +14,7 @@ use wire::{NodeId, cbor};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn legacy_messages(lab: &Lab, at: usize) -> u64 {
-    let sent = lab.machines[at].node.peering().sent().clone();
+    let sent = lab.node(at).peering().sent().clone();
     let mut tallies = sent.iter().filter(|(kind, _)| *kind == "legacy");
     tallies.next().map_or(0, |(_, tally)| tally.datagrams)
 }
@@ -22,7 +22,7 @@ fn legacy_messages(lab: &Lab, at: usize) -> u64 {
 /// Lets only this machine know that another one was revoked.
 fn know_revocation(lab: &mut Lab, at: usize, revoked: usize) {
     let fact = Inherited::RevokedKeys(lab.id(revoked));
-    lab.machines[at].inherit(&[fact]);
+    lab.inherit(at, &[fact]);
 }
 
 #[test]
@@ -41,8 +41,7 @@ fn machines_find_each_other_in_any_order_and_the_last_one_completes_the_upgrade(
             assert_eq!(lab.view(at).own.name.as_str(), name);
             assert!(lab.ledger(at).verdict().is_upgraded, "{order:?}");
             assert!(
-                lab.machines[at]
-                    .node
+                lab.node(at)
                     .membership()
                     .members()
                     .legacy()
@@ -73,22 +72,24 @@ fn a_revocation_that_only_a_member_knows_holds_everywhere_and_replaces_the_netwo
 #[test]
 fn without_the_root_key_facts_reach_members_and_newcomers_and_the_exchange_ends() {
     let mut lab = Lab::converted(&["witness", "c", "gone"]);
-    lab.machines[0].network.root = None;
+    let mut network = lab.network(0);
+    network.root = None;
+    lab.write_network(0, &network);
     know_revocation(&mut lab, 1, 3);
     // More than one batch, over a link that loses every fiftieth datagram.
     let stranger = |number: usize| {
         let id = wire::secret::sha256(&[&number.to_be_bytes()]);
         Inherited::RevokedKeys(NodeId(id))
     };
-    lab.machines[1].inherit(&Vec::from_iter((0..PROOFS_PER_BATCH).map(stranger)));
+    lab.inherit(1, &Vec::from_iter((0..PROOFS_PER_BATCH).map(stranger)));
     let mut count = 0;
-    lab.lose = Box::new(move |_| {
+    lab.lose(move |_| {
         count += 1;
         count % 50 == 0
     });
     lab.start_all(&[0, 1, 2, 3]);
     lab.run(300 * SECOND);
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
 
     let newcomer = lab.enrol("new");
     lab.run(60 * SECOND);
@@ -107,9 +108,11 @@ fn without_the_root_key_facts_reach_members_and_newcomers_and_the_exchange_ends(
 #[test]
 fn a_founder_that_has_lost_its_records_waits_for_those_of_its_peers() {
     let mut lab = Lab::converted(&["b", "c"]);
-    let founder = &mut lab.machines[0];
-    founder.files.clear();
-    founder.inherit(&[founder.fact()]);
+    lab[0]
+        .disk
+        .files
+        .retain(|file, _| *file == StateFile::Network);
+    lab.inherit(0, &[fact(&lab.network(0).chain)]);
     lab.start_all(&[0]);
     assert!(!lab.ledger(0).verdict().is_upgraded);
 
@@ -143,38 +146,35 @@ fn after_the_upgrade_no_proof_counts_but_an_admin_signs_the_revocations_of_its_o
 #[test]
 fn a_machine_adopts_the_credential_that_was_signed_while_it_was_off() {
     let mut lab = Lab::converted(&["b"]);
-    let root = lab.machines[0].network.root.clone().unwrap();
-    let member = &mut lab.machines[1];
-    let mut claims = member.network.chain.claims().clone();
+    let root = lab.network(0).root.unwrap();
+    let earlier = lab.network(1).chain;
+    let mut claims = earlier.claims().clone();
     claims.roles.admin = true;
     claims.serial += 1;
-    let promoted = wire::Chain::of_root(claims, member.network.chain.binding(), &root);
-    let earlier = std::mem::replace(&mut member.network.chain, promoted.clone());
-    member.inherit(&[member.fact()]);
-    member.network.chain = earlier;
-    member.edit_legacy(|legacy| legacy.credential = Some(promoted.encode().into()));
+    let promoted = wire::Chain::of_root(claims, earlier.binding(), &root);
+    lab.inherit(1, &[fact(&promoted)]);
+    lab.edit_legacy(1, |legacy| {
+        legacy.credential = Some(promoted.encode().into())
+    });
 
     lab.start_all(&[1]);
-    assert_eq!(
-        *lab.machines[1].node.membership().members().credential(),
-        promoted
-    );
+    assert_eq!(*lab.node(1).membership().members().credential(), promoted);
 }
 
 /// A network whose founder has made an invite before the ledger, and so has stored only its secret
 /// and its terms.
 fn with_earlier_invite() -> (Lab, wire::Invite) {
     let mut lab = Lab::converted(&["b"]);
-    let mut files = lab.machines[0].files.clone();
-    let network = lab.machines[0].network.clone();
+    let mut files = lab[0].disk.files.clone();
     lab.restart(0);
     let invite = lab.invite(0, &any_member());
 
-    let founder = &mut lab.machines[0];
-    let mut issued: Vec<IssuedInvite> = state::decode(&founder.files[&StateFile::Invites]).unwrap();
+    let mut issued: Vec<IssuedInvite> =
+        state::decode(&lab[0].disk.files[&StateFile::Invites]).unwrap();
     issued[0].entry = None;
     files.insert(StateFile::Invites, cbor::encode(&issued));
-    (founder.files, founder.network, founder.is_up) = (files, network, false);
+    lab.world.kill(0);
+    lab[0].disk.files = files;
     (lab, invite)
 }
 
@@ -182,9 +182,9 @@ fn with_earlier_invite() -> (Lab, wire::Invite) {
 fn an_invite_from_before_the_upgrade_works_once_and_without_its_issuer() {
     let (mut lab, invite) = with_earlier_invite();
     lab.start_all(&[0, 1]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let invite = wire::Invite {
-        addresses: Vec::from_iter(lab.machines[1].remote.candidate()),
+        addresses: Vec::from_iter(lab.remote(1).candidate()),
         ..invite
     };
 
@@ -204,9 +204,9 @@ fn an_admin_cancels_again_an_invite_whose_maker_has_missed_that() {
         machines: vec![],
         is_closed: true,
     };
-    lab.machines[1].edit_legacy(|legacy| drop(legacy.invites.insert(invite.id, closed)));
+    lab.edit_legacy(1, |legacy| drop(legacy.invites.insert(invite.id, closed)));
     lab.start_all(&[0, 1]);
-    let state = |lab: &Lab| lab.machines[0].node.membership().invites(lab.now)[0].state;
+    let state = |lab: &Lab| lab.node(0).membership().invites(lab.now())[0].state;
     assert_eq!(state(&lab), InviteState::Open);
 
     lab.command(0, |node, now| node.membership_mut().promote("b", now))

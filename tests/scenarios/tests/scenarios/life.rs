@@ -19,7 +19,7 @@ fn a_machine_with_a_stale_start_counter_reconnects_at_once() {
     lab.run(3 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
     // Restore a backup. The founder no longer knows the machine's address, as after a NAT restart.
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(300 * SECOND);
     lab.restart_as_start(1, 7);
     lab.run(SECOND / 2);
@@ -39,22 +39,22 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
     let counted = 7;
     lab.restart_as_start(1, counted);
     lab.run(30 * SECOND);
-    let files = lab.machines[1].files.clone();
-    let mut highest = lab.machines[1]
-        .node
+    let files = lab[1].disk.files.clone();
+    let mut highest = lab
+        .node(1)
         .components()
         .directory
-        .next_sequence(&key, lab.now);
+        .next_sequence(&key, lab.now());
     for port in 81..84 {
-        lab.machines[1].files.clone_from(&files);
+        lab[1].disk.files.clone_from(&files);
         let unix_s = lab.unix_s();
-        lab.machines[1].identity.start_uncounted(unix_s);
+        lab[1].identity.start_uncounted(unix_s);
         lab.restart_as_start(1, counted);
-        let sequence = lab.machines[1]
-            .node
+        let sequence = lab
+            .node(1)
             .components()
             .directory
-            .next_sequence(&key, lab.now);
+            .next_sequence(&key, lab.now());
         assert!(
             highest < sequence && sequence < (counted + 1) << 32,
             "{highest} {sequence}"
@@ -62,14 +62,14 @@ fn sequences_are_not_reused_when_the_start_counter_cannot_be_written() {
         publish(&mut lab, 1, naming::PublishedService { port, ..web() }).unwrap();
         lab.run(30 * SECOND);
         assert_eq!(
-            lab.machines[0].node.naming().zone().services[&web().name].instances[0].port,
+            lab.node(0).naming().zone().services[&web().name].instances[0].port,
             port
         );
-        highest = lab.machines[1]
-            .node
+        highest = lab
+            .node(1)
             .components()
             .directory
-            .next_sequence(&key, lab.now);
+            .next_sequence(&key, lab.now());
     }
 }
 
@@ -79,16 +79,16 @@ fn a_machine_with_neither_a_disk_nor_a_clock_is_reachable_after_each_start() {
     let counted = 7;
     lab.restart_as_start(1, counted);
     lab.run(30 * SECOND);
-    let files = lab.machines[1].files.clone();
+    let files = lab[1].disk.files.clone();
     for (port, unix_s) in [(81, 9), (82, 8), (83, 7)] {
-        lab.machines[1].files.clone_from(&files);
-        lab.machines[1].identity.start_uncounted(unix_s);
+        lab[1].disk.files.clone_from(&files);
+        lab[1].identity.start_uncounted(unix_s);
         lab.restart_as_start(1, counted);
         publish(&mut lab, 1, naming::PublishedService { port, ..web() }).unwrap();
         lab.run(60 * SECOND);
         assert!(lab.connected(0, 1) && lab.connected(1, 0));
         assert_eq!(
-            lab.machines[0].node.naming().zone().services[&web().name].instances[0].port,
+            lab.node(0).naming().zone().services[&web().name].instances[0].port,
             port
         );
     }
@@ -107,15 +107,15 @@ fn cloned_keys_are_reported_everywhere_and_cause_little_traffic() {
     for at in [0, 1, 2, clone] {
         assert!(tells(&lab, at), "{at}: {:?}", lab.problems(at));
     }
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     lab.run(60 * SECOND);
     assert!(
-        lab.sent.len() - sent < 600,
+        lab.sent().len() - sent < 600,
         "{} datagrams in a minute",
-        lab.sent.len() - sent
+        lab.sent().len() - sent
     );
     // The reports end after the clone has stopped.
-    lab.machines[clone].is_up = false;
+    lab.pause(clone);
     lab.run(700 * SECOND);
     assert!([0, 1, 2].iter().all(|at| !tells(&lab, *at)));
     assert!(lab.connected(0, 1) && lab.connected(1, 2));
@@ -148,8 +148,8 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     })
     .unwrap();
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.membership().name().as_str(), "desk");
-    assert!(!lab.machines[1].node.membership().wants_name());
+    assert_eq!(lab.node(1).membership().name().as_str(), "desk");
+    assert!(!lab.node(1).membership().wants_name());
     let too_soon = lab.command(1, |node, now| {
         node.membership_mut()
             .rename(None, "table".parse().unwrap(), now)
@@ -182,28 +182,28 @@ fn a_renamed_member_can_still_be_selected_by_its_old_name() {
     .unwrap();
     lab.run(2 * SECOND);
     assert_eq!(
-        lab.machines[1].node.membership().name().as_str(),
+        lab.node(1).membership().name().as_str(),
         "b",
         "a node must be able to take its former name back"
     );
     lab.restart(1);
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[1].node.membership().name().as_str(), "b");
+    assert_eq!(lab.node(1).membership().name().as_str(), "b");
 }
 
 #[test]
 fn without_an_admin_a_member_keeps_its_name() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.command(1, |node, now| {
         node.membership_mut()
             .rename(None, "desk".parse().unwrap(), now)
     })
     .unwrap();
-    assert!(lab.machines[1].node.membership().wants_name());
+    assert!(lab.node(1).membership().wants_name());
     lab.run(30 * SECOND);
-    assert!(!lab.machines[1].node.membership().wants_name());
-    assert_eq!(lab.machines[1].node.membership().name().as_str(), "b");
+    assert!(!lab.node(1).membership().wants_name());
+    assert_eq!(lab.node(1).membership().name().as_str(), "b");
 }
 
 /// Runs in small steps until a condition holds.
@@ -228,8 +228,9 @@ fn records_received_just_before_shutdown_survive_it() {
 #[test]
 fn a_revocation_received_just_before_a_crash_survives_it() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[2].is_up = false;
-    lab.machines[2]
+    lab.pause(2);
+    lab[2]
+        .disk
         .files
         .remove(&component::state::StateFile::Records);
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
@@ -249,8 +250,7 @@ fn a_revocation_received_just_before_a_crash_survives_it() {
 fn no_circuit_is_requested_for_a_directly_reachable_peer() {
     let mut lab = Lab::with(&["b", "c"]);
     let circuits = |lab: &Lab| {
-        lab.machines[1]
-            .node
+        lab.node(1)
             .peering()
             .sent()
             .iter()
@@ -263,8 +263,8 @@ fn no_circuit_is_requested_for_a_directly_reachable_peer() {
     run_until(&mut lab, |lab| lab.connected(1, 2));
     assert_eq!(circuits(&lab), before);
     // A circuit is requested if the peer does not answer directly.
-    let ends = [1, 2].map(|at| lab.machines[at].remote);
-    lab.lose = Box::new(move |flight| ends.contains(&flight.from) && ends.contains(&flight.to));
+    let ends = [1, 2].map(|at| lab.remote(at));
+    lab.lose(move |flight| ends.contains(&flight.from) && ends.contains(&flight.to));
     lab.command(1, |node, now| node.disconnect(other, now));
     run_until(&mut lab, |lab| lab.connected(1, 2));
     assert!(circuits(&lab) > before);
@@ -273,7 +273,7 @@ fn no_circuit_is_requested_for_a_directly_reachable_peer() {
 #[test]
 fn an_untranslated_address_means_no_nat_on_any_socket() {
     let mut lab = Lab::new();
-    let own = lab.machines[0].remote.candidate();
+    let own = lab.remote(0).candidate();
     let remote = Remote::Udp {
         socket: SocketId(0xff00),
         address: "198.51.100.7:7000".parse().unwrap(),
@@ -282,12 +282,7 @@ fn an_untranslated_address_means_no_nat_on_any_socket() {
         fixture::observe(&mut node.peering_mut(), NodeId([7; 32]), remote, own, now)
     });
     assert_eq!(
-        lab.machines[0]
-            .node
-            .peering()
-            .netcheck(lab.now)
-            .profile
-            .mapping,
+        lab.node(0).peering().netcheck(lab.now()).profile.mapping,
         Dependence::EndpointIndependent
     );
 }
@@ -299,8 +294,7 @@ fn a_machine_that_was_suspended_replaces_its_sessions_and_renews_its_services() 
     lab.run(3 * SECOND);
     let key = key_of_service(lab.id(0), &web().name, None);
     let sequence = |lab: &Lab| {
-        lab.machines[1]
-            .node
+        lab.node(1)
             .components()
             .directory
             .registry()

@@ -24,7 +24,7 @@ fn name(text: &str) -> Name {
 }
 
 pub(super) fn log(lab: &Lab, at: usize) -> Log {
-    lab.machines[at].node.membership().log().unwrap()
+    lab.node(at).membership().log().unwrap()
 }
 
 /// Like [`sentences`], without the invites of admissions. `invites/log.rs` tests those.
@@ -193,10 +193,10 @@ fn an_admin_that_was_restored_from_a_backup_destroys_no_entry() {
     let mut lab = Lab::with_two_admins();
     lab.enrol("d");
     tag(&mut lab, 1, "c", "first");
-    let backup = lab.machines[1].files.clone();
+    let backup = lab[1].disk.files.clone();
     tag(&mut lab, 1, "c", "second");
     isolate(&mut lab, 1);
-    lab.machines[1].files = backup;
+    lab[1].disk.files = backup;
     lab.restart(1);
     tag(&mut lab, 1, "d", "third");
     heal(&mut lab);
@@ -245,7 +245,7 @@ fn a_revocation_abandons_addresses_but_new_keys_do_not() {
         node.membership_mut().revoke("c", now)
     });
 
-    let abandoned = |node| lab.machines[0].node.membership().abandoned_prefixes(node);
+    let abandoned = |node| lab.node(0).membership().abandoned_prefixes(node);
     assert_eq!(abandoned(&old_keys), []);
     assert!(abandoned(&revoked).contains(&"10.7.0.3/32".parse().unwrap()));
 }
@@ -269,7 +269,7 @@ fn public_members_neither_fill_nor_read_the_log() {
             .count(),
         1
     );
-    let public = &lab.machines[1].node;
+    let public = lab.node(1);
     assert!(matches!(
         public.membership().log(),
         Err(CommandError::Public(_))
@@ -385,7 +385,7 @@ fn log_with(lab: &Lab, entries: Vec<Entry>) -> Log {
     for entry in entries {
         ledger.insert(&entry).unwrap();
     }
-    let network = lab.machines[0].network().clone();
+    let network = lab.network(0);
     Log::of(&Members::new(network, &ledger.stored(), <_>::default()))
 }
 
@@ -393,7 +393,7 @@ fn log_with(lab: &Lab, entries: Vec<Entry>) -> Log {
 fn no_void_entry_hides_or_rewords_a_valid_one_wherever_it_is_placed() {
     let lab = with_compound_events();
     let before = sentences(&log(&lab, 0));
-    let victim = &lab.machines[3].network().chain;
+    let victim = &lab.network(3).chain;
     let node = victim.claims().node;
     let end = Decision::End {
         node,

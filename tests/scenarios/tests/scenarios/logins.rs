@@ -96,7 +96,7 @@ impl Company {
         for _ in 0..duration.as_secs() {
             self.lab.run(SECOND);
             for admin in [A, B] {
-                while let Some(task) = self.lab.machines[admin].node.users_mut().poll_task() {
+                while let Some(task) = self.lab.node_mut(admin).users_mut().poll_task() {
                     if matches!(task.work, LoginWork::Code(_)) {
                         self.codes.push((admin, task.ticket));
                     }
@@ -122,7 +122,7 @@ impl Company {
 
     fn restart(&mut self, admin: usize) {
         self.lab.restart(admin);
-        let file = self.lab.machines[admin].files.get(&StateFile::Logins);
+        let file = self.lab[admin].disk.files.get(&StateFile::Logins);
         let sessions = file.map_or(vec![], |bytes| state::decode(bytes).unwrap());
         self.lab.command(admin, |node, now| {
             node.users_mut().handle_login_support();
@@ -132,33 +132,35 @@ impl Company {
 
     /// Makes the link name only this machine.
     fn enter_through(&mut self, at: usize) {
-        let address: Option<Candidate> = self.lab.machines[at].remote.candidate();
+        let address: Option<Candidate> = self.lab.remote(at).candidate();
         self.link.addresses = Vec::from_iter(address);
     }
 
     /// Begins the login of a new machine. Returns its position among the applicants.
     fn begin(&mut self, method: LoginMethod) -> usize {
-        let machine = format!("laptop{}", self.lab.applicants.len());
+        let machine = format!("laptop{}", self.lab.applicants);
         let applicant = self.lab.apply(&self.link, &machine);
         self.lab
-            .ask_applicant(applicant, |joiner, now| joiner.handle_login(method, now));
+            .world
+            .with_joiner(applicant, |joiner, now| joiner.handle_login(method, now));
         applicant
     }
 
     fn next_prompt(&mut self, applicant: usize) -> LoginPrompt {
-        self.run_until(|lab| !lab.applicants[applicant].prompts.is_empty());
-        self.lab.applicants[applicant].prompts.remove(0)
+        self.run_until(|lab| !lab[applicant].outputs.prompts.is_empty());
+        self.lab[applicant].outputs.prompts.remove(0)
     }
 
     fn deliver(&mut self, applicant: usize, code: String) {
         self.lab
-            .ask_applicant(applicant, |joiner, now| joiner.handle_grant(code, now));
+            .world
+            .with_joiner(applicant, |joiner, now| joiner.handle_grant(code, now));
     }
 
     /// Waits for the end of a login, and starts the node of an admitted machine.
     fn finish(&mut self, applicant: usize) -> Result<usize, JoinError> {
-        self.run_until(|lab| lab.applicants[applicant].outcome.is_some());
-        if let Some(Err(error)) = self.lab.applicants[applicant].outcome {
+        self.run_until(|lab| lab[applicant].joined.is_some());
+        if let Some(Err(error)) = self.lab.outcome(applicant) {
             return Err(error);
         }
         let at = self.lab.move_in(applicant);
@@ -215,13 +217,13 @@ impl Company {
         let request = UserRequest::ConfirmLogin(confirmation.clone());
         self.lab
             .command(at, |node, now| node.users_mut().ask(request, now))?;
-        self.run_until(|lab| !lab.machines[at].answers.is_empty());
-        self.lab.machines[at].answers.remove(0).map(drop)
+        self.run_until(|lab| !lab[at].outputs.answers.is_empty());
+        self.lab[at].outputs.answers.remove(0).map(drop)
     }
 
     /// A person logs in with the browser of a member.
     fn renew(&mut self, at: usize, subject: &str) -> Result<(), JoinError> {
-        let state = |lab: &Lab| lab.machines[at].node.users().renewal().cloned().unwrap();
+        let state = |lab: &Lab| lab.node(at).users().renewal().cloned().unwrap();
         self.lab
             .command(at, |node, now| {
                 node.users_mut().renew_login(LoginMethod::Browser, now)
@@ -244,8 +246,9 @@ impl Company {
 
     /// The user of a machine and that user's groups, as the member `c` sees them.
     fn owner_of(&self, at: usize) -> Option<String> {
-        let owner = self.lab.machines[C]
-            .node
+        let owner = self
+            .lab
+            .node(C)
             .membership()
             .members()
             .user_of(&self.lab.id(at))?;
@@ -279,7 +282,7 @@ fn a_login_creates_the_user_with_the_mapped_groups_and_a_second_one_finds_that_u
 #[test]
 fn any_admin_serves_a_login_through_any_member() {
     let mut company = Company::new();
-    company.lab.machines[A].is_up = false;
+    company.lab.pause(A);
     company.enter_through(C);
 
     let laptop = company.log_in("1").unwrap();
@@ -290,7 +293,7 @@ fn any_admin_serves_a_login_through_any_member() {
 fn a_login_survives_the_loss_of_every_third_datagram() {
     let mut company = Company::new();
     let mut random = wire::SplitMix64::new(1);
-    company.lab.lose = Box::new(move |_| random.below(3) == 0);
+    company.lab.lose(move |_| random.below(3) == 0);
     assert!(company.log_in("1").is_ok());
 }
 
@@ -308,7 +311,7 @@ fn a_member_in_the_middle_reads_no_code() {
     assert!(
         !company
             .lab
-            .sent
+            .sent()
             .iter()
             .any(|flight| has_code(&flight.bytes))
     );
@@ -338,13 +341,13 @@ fn an_authorization_code_goes_to_no_second_admin() {
 
     let lab = &mut company.lab;
     let redeems = |lab: &mut Lab, admin: usize| {
-        let mut logins = lab.machines[admin].node.users_mut();
+        let mut logins = lab.node_mut(admin).users_mut();
         let mut tasks = std::iter::from_fn(|| logins.poll_task());
         tasks.any(|task| matches!(task.work, LoginWork::Redeem { .. }))
     };
     lab.run(2 * SECOND);
     let first = [A, B].into_iter().find(|admin| redeems(lab, *admin));
-    lab.machines[first.unwrap()].is_up = false;
+    lab.pause(first.unwrap());
 
     lab.run(6 * LOGIN_ADMIN_PATIENCE);
     assert!(!redeems(lab, A) && !redeems(lab, B));
@@ -367,14 +370,14 @@ fn a_joiner_opens_no_other_page_than_that_of_its_link() {
 
     let applicant = company.begin(LoginMethod::Browser);
     assert_eq!(company.finish(applicant), Err(JoinError::OtherLoginPage));
-    assert_eq!(company.lab.applicants[applicant].prompts, []);
+    assert_eq!(company.lab[applicant].outputs.prompts, []);
 }
 
 #[test]
 fn a_joiner_ignores_a_former_admin_that_its_link_names() {
     let mut company = Company::new();
     // `b` does not learn that it is no admin any more.
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     company
         .lab
         .command(A, |node, now| node.membership_mut().demote("b", now))
@@ -383,7 +386,7 @@ fn a_joiner_ignores_a_former_admin_that_its_link_names() {
         .lab
         .command(A, |node, now| node.users_mut().login_link(now).unwrap());
     for at in [A, C] {
-        company.lab.machines[at].is_up = false;
+        company.lab.pause(at);
     }
     company.restart(B);
 
@@ -500,7 +503,7 @@ fn a_code_that_an_attacker_has_sent_to_the_victim_admits_nothing_without_the_vic
         Err(UserRefusal::NoSuchLogin.into())
     );
     company.run(2 * LOGIN_IDLE);
-    assert!(company.lab.applicants[applicant].outcome.is_none());
+    assert!(company.lab[applicant].joined.is_none());
     assert_eq!(company.lab.ledger(A).len(), entries);
 
     company.confirm(victim, &confirmation).unwrap();
@@ -511,14 +514,14 @@ fn a_code_that_an_attacker_has_sent_to_the_victim_admits_nothing_without_the_vic
 #[test]
 fn strangers_cannot_make_an_admin_wait_for_more_than_a_few_codes() {
     let mut company = Company::new();
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     for _ in 0..CODE_LOGINS_MAX + 2 {
         company.begin(LoginMethod::Code);
     }
     company.run(10 * SECOND);
     assert!(company.codes.len() > CODE_LOGINS_MAX);
 
-    let logins = company.lab.machines[A].node.users();
+    let logins = company.lab.node(A).users();
     let running = company
         .codes
         .iter()

@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn machine(lab: &Lab, at: usize, name: &str) -> MachineView {
-    let machines = lab.machines[at].node.presence().machines(lab.now);
+    let machines = lab.node(at).presence().machines(lab.now());
     machines
         .into_iter()
         .find(|machine| machine.name.as_str() == name)
@@ -25,11 +25,7 @@ fn machine(lab: &Lab, at: usize, name: &str) -> MachineView {
 
 /// The names of the machines that are not online.
 fn offline(lab: &Lab, at: usize) -> Vec<String> {
-    let machines = lab.machines[at]
-        .node
-        .presence()
-        .machines(lab.now)
-        .into_iter();
+    let machines = lab.node(at).presence().machines(lab.now()).into_iter();
     machines
         .filter(|it| it.presence.is_online != Some(true))
         .map(|it| it.name.to_string())
@@ -49,7 +45,7 @@ fn assert_seen_about(lab: &Lab, at: usize, name: &str, unix_s: u64) {
 
 fn stop(lab: &mut Lab, at: usize) {
     lab.command(at, |node, now| node.close(now));
-    lab.machines[at].is_up = false;
+    lab.pause(at);
 }
 
 fn set_guest_session(lab: &mut Lab, age: Option<Duration>) {
@@ -101,7 +97,7 @@ fn a_machine_that_was_off_learns_when_another_was_last_online() {
     stop(&mut lab, 0);
     lab.run(10 * MINUTE);
     let gone_s = lab.unix_s();
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(10 * MINUTE);
     lab.restart(0);
     lab.run(MINUTE);
@@ -112,7 +108,7 @@ fn a_machine_that_was_off_learns_when_another_was_last_online() {
 #[test]
 fn nodes_without_a_session_know_whether_each_other_is_online() {
     let mut lab = large();
-    let count = lab.machines.len();
+    let count = lab.machines().len();
     assert!(
         lab.view(5)
             .peers
@@ -121,7 +117,7 @@ fn nodes_without_a_session_know_whether_each_other_is_online() {
     );
     assert!((0..count).all(|at| offline(&lab, at).is_empty()));
     let gone_s = lab.unix_s();
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     stop(&mut lab, 2);
     lab.run(2 * MINUTE);
     for at in 3..count {
@@ -129,7 +125,7 @@ fn nodes_without_a_session_know_whether_each_other_is_online() {
         assert_seen_about(&lab, at, "m1", gone_s);
     }
     // The reporters leave the network, and their records with them.
-    let registry = lab.machines[0].node.components().directory.registry();
+    let registry = lab.node(0).components().directory.registry();
     let reporters: Vec<_> = registry
         .of_kind(Kind::Sightings)
         .map(|record| record.body().owner)
@@ -154,8 +150,8 @@ fn a_node_refutes_the_report_that_it_is_gone() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(MINUTE);
     let node = lab.id(1);
-    let link_state = lab.machines[0]
-        .node
+    let link_state = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -172,20 +168,16 @@ fn a_node_refutes_the_report_that_it_is_gone() {
         sightings: vec![lie],
     };
     let record = content
-        .sign(1, lab.unix_s(), &lab.machines[2].identity().signing, None)
+        .sign(1, lab.unix_s(), &lab[2].identity.clone().signing, None)
         .unwrap();
     lab.command(0, |node, now| {
         node.consume_record(record.bytes(), None, None, now)
     });
-    assert_eq!(
-        lab.machines[0].node.presence().absent_node(&lie),
-        Some(node)
-    );
+    assert_eq!(lab.node(0).presence().absent_node(&lie), Some(node));
     lab.run(10 * SECOND);
     assert!(
-        lab.machines
-            .iter()
-            .all(|machine| machine.node.presence().absent_node(&lie).is_none())
+        lab.nodes()
+            .all(|node| node.presence().absent_node(&lie).is_none())
     );
 }
 
@@ -195,8 +187,8 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
     lab.run(MINUTE);
     let node = lab.id(1);
     let reporter = lab.id(2);
-    let link_state = lab.machines[0]
-        .node
+    let link_state = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -217,7 +209,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
             .sign(
                 sequence,
                 lab.unix_s(),
-                &lab.machines[2].identity().signing,
+                &lab[2].identity.clone().signing,
                 None,
             )
             .unwrap();
@@ -227,8 +219,7 @@ fn a_report_that_its_author_withdraws_is_not_repeated() {
         });
     }
     assert_eq!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()
@@ -264,14 +255,13 @@ fn a_guest_is_online_while_it_and_its_host_are() {
 fn sightings_are_seldom_written_and_forget_former_members() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(MINUTE);
-    lab.machines[0].files.remove(&StateFile::LastSeen).unwrap();
+    lab[0].disk.files.remove(&StateFile::LastSeen).unwrap();
     lab.run(30 * MINUTE);
-    assert!(!lab.machines[0].files.contains_key(&StateFile::LastSeen));
+    assert!(!lab[0].disk.files.contains_key(&StateFile::LastSeen));
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     stop(&mut lab, 0);
-    let stored: Vec<LastSeen> =
-        state::decode(&lab.machines[0].files[&StateFile::LastSeen]).unwrap();
+    let stored: Vec<LastSeen> = state::decode(&lab[0].disk.files[&StateFile::LastSeen]).unwrap();
     assert!(stored.len() == 2 && stored.iter().all(|seen| seen.address != lab.mesh(1)[1]));
 }
 

@@ -1,5 +1,5 @@
-//! Tests of a few whole Nodes over an in-memory network. They are a crate of their own, so that
-//! they need not be optimised with the Node.
+//! Tests of a few whole Nodes in a scripted world of the simulator. They are a crate of their own,
+//! so that they need not be optimised with the Node.
 
 mod app_records;
 mod attestation;

@@ -1,6 +1,6 @@
 //! The view of the links in the network.
 
-use crate::lab::Lab;
+use crate::lab::{LATENCY, Lab};
 use overlay::MeshView;
 use overlay::limits::MESH_SHOWN_MAX;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn links_between_other_nodes_are_shown_at_both_ends() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(MINUTE);
     let [a, b, c] = [0, 1, 2].map(|at| lab.id(at));
-    let view = lab.machines[0].node.peering().mesh();
+    let view = lab.node(0).peering().mesh();
     assert_eq!(
         view.nodes
             .iter()
@@ -34,7 +34,7 @@ fn links_between_other_nodes_are_shown_at_both_ends() {
         assert_eq!(ends(&view, node), others);
     }
     let link = view.nodes[1].links[&c];
-    assert_eq!((link, view.left_out), (2 * lab.latency, 0));
+    assert_eq!((link, view.left_out), (2 * LATENCY, 0));
 }
 
 #[test]
@@ -42,9 +42,9 @@ fn silent_peers_have_no_link_to_us_and_revoked_ones_are_hidden() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(MINUTE);
     let [a, b, c] = [0, 1, 2].map(|at| lab.id(at));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(5 * MINUTE);
-    let view = lab.machines[0].node.peering().mesh();
+    let view = lab.node(0).peering().mesh();
     assert_eq!(ends(&view, a), [c]);
     assert_eq!(
         ends(&view, b),
@@ -54,7 +54,7 @@ fn silent_peers_have_no_link_to_us_and_revoked_ones_are_hidden() {
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
     lab.run(MINUTE);
-    let view = lab.machines[0].node.peering().mesh();
+    let view = lab.node(0).peering().mesh();
     assert_eq!(
         view.nodes
             .iter()
@@ -67,8 +67,8 @@ fn silent_peers_have_no_link_to_us_and_revoked_ones_are_hidden() {
 #[test]
 fn a_truncated_mesh_view_keeps_anchors_and_counts_omitted_nodes() {
     let mut lab = Lab::new();
-    let now = lab.now;
-    let node = &mut lab.machines[0].node;
+    let now = lab.now();
+    let node = lab.node_mut(0);
     for n in 0..=299_u16 {
         let mut id = [7; NodeId::LENGTH];
         id[..2].copy_from_slice(&n.to_be_bytes());

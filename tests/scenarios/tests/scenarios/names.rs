@@ -33,8 +33,7 @@ fn publish_anyway(lab: &mut Lab, at: usize, name: &Name) {
 
 /// The host of a guest, as a machine sees it.
 fn host(lab: &Lab, at: usize, guest: &Name) -> Option<NodeId> {
-    lab.machines[at]
-        .node
+    lab.node(at)
         .naming()
         .zone()
         .guest(guest, None)
@@ -103,7 +102,7 @@ fn no_guest_takes_the_name_of_a_service() {
     });
     lab.run(5 * SECOND);
     for at in 0..3 {
-        let zone = lab.machines[at].node.naming().zone();
+        let zone = lab.node(at).naming().zone();
         assert_eq!(
             zone.services.get(&name("web")).map(|service| service.owner),
             Some(lab.id(2)),
@@ -157,9 +156,9 @@ fn nobody_joins_under_the_name_of_a_guest() {
 fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     let mut lab = Lab::with_two_admins();
     // Admin b and its joiner on one side, the others with the guest on the other.
-    let joiner = nat::Remote::udp(([192, 0, 2, 10 + lab.applicants.len() as u8], 7000).into());
-    let side = [lab.machines[1].remote, joiner];
-    lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
+    let joiner = nat::Remote::udp(([192, 0, 2, 10 + lab.applicants], 7000).into());
+    let side = [lab.remote(1), joiner];
+    lab.lose(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     lab.command(2, |node, now| {
         node.naming_mut().add_guest(request("phone", 5, None), now)
     })
@@ -169,13 +168,13 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
     lab.run(10 * SECOND);
     let d = lab.move_in(d);
     assert_eq!(lab.view(d).own.name, name("phone"));
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(120 * SECOND);
     assert_eq!(lab.view(d).own.name, name("phone-2"));
     for at in 0..4 {
         assert_eq!(host(&lab, at, &name("phone")), Some(lab.id(2)), "{at}");
         assert_eq!(
-            lab.machines[at].node.naming().zone().nodes[&name("phone-2")].node,
+            lab.node(at).naming().zone().nodes[&name("phone-2")].node,
             lab.id(d)
         );
     }
@@ -185,7 +184,7 @@ fn a_node_given_a_guests_name_during_a_partition_is_renamed() {
 fn a_joiner_is_settled_once_it_knows_all_names() {
     let mut lab = Lab::with(&["b", "c"]);
     assert!(
-        Lab::new().machines[0].node.naming().is_settled(),
+        Lab::new().node(0).naming().is_settled(),
         "a founder without peers must be settled"
     );
     publish(&mut lab, 2, web()).unwrap();
@@ -195,13 +194,13 @@ fn a_joiner_is_settled_once_it_knows_all_names() {
     lab.run(SECOND);
     let d = lab.move_in(applicant);
     let names = |lab: &Lab| {
-        let zone = lab.machines[d].node.naming().zone();
+        let zone = lab.node(d).naming().zone();
         (zone.nodes.len(), zone.services.len())
     };
-    assert!(!lab.machines[d].node.naming().is_settled());
+    assert!(!lab.node(d).naming().is_settled());
     let passed = (1..1000).find(|_| {
         lab.run(Duration::from_millis(1));
-        lab.machines[d].node.naming().is_settled()
+        lab.node(d).naming().is_settled()
     });
     assert_eq!(names(&lab), (4, 1));
     assert!(passed.is_some_and(|ms| ms < 500), "{passed:?}");

@@ -31,7 +31,7 @@ pub(super) fn garden() -> (Lab, Invite) {
     let range = "10.160.0.0/12".parse().unwrap();
     let network =
         membership::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
-    lab.machines[0].files.clear();
+    lab[0].disk.files.clear();
     lab.restart_as(0, identity, &network);
     let link = lab
         .command(0, |node, now| node.membership_mut().link(now))
@@ -48,13 +48,13 @@ pub(super) fn garden() -> (Lab, Invite) {
 /// holds it.
 fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
     let lease = Lease {
-        sequence: (1 << 60) + lab.sent.len() as u64,
+        sequence: (1 << 60) + lab.sent().len() as u64,
         not_before_s: UNIX_S,
         ttl_s,
         labels: [].into(),
     };
     let record = content
-        .sign_lease(lease, &lab.machines[1].node.components().identity.signing)
+        .sign_lease(lease, &lab.node(1).components().identity.signing)
         .unwrap();
     record
         .content(&lab.view(0).own.network)
@@ -66,8 +66,7 @@ fn is_accepted(lab: &mut Lab, content: &Content, ttl_s: u32) -> bool {
     };
     lab.command(1, |node, now| node.send(&to, &message, now));
     lab.run(SECOND / 50);
-    lab.machines[0]
-        .node
+    lab.node(0)
         .components()
         .directory
         .registry()
@@ -119,7 +118,7 @@ fn list(lab: &mut Lab) {
 fn a_public_member_publishes_only_instances_and_only_while_it_is_listed() {
     let (mut lab, _) = garden();
     let node = lab.id(1);
-    let chain = lab.machines[1].network().chain.clone();
+    let chain = lab.network(1).chain.clone();
     let service = instance(&lab, "go");
     assert!(!is_accepted(
         &mut lab,
@@ -181,7 +180,7 @@ fn a_publisher_lists_a_new_instance_as_soon_as_it_signs_the_record() {
         })
         .unwrap();
     }
-    let node = &lab.machines[0].node;
+    let node = lab.node(0);
     assert_eq!(
         node.components()
             .directory
@@ -215,8 +214,8 @@ fn the_records_of_a_public_member_are_bounded_and_rate_limited() {
         .filter(|service| is_accepted(&mut lab, service, 60))
         .count();
     assert!(accepted <= 16, "{accepted}");
-    let held = lab.machines[0]
-        .node
+    let held = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -229,31 +228,26 @@ fn the_records_of_a_public_member_are_bounded_and_rate_limited() {
 fn a_joiner_with_the_link_continues_only_with_an_admin() {
     let (mut lab, link) = garden();
     let applicant = lab.apply(&link, "c");
-    let sent = lab.sent.last().unwrap().bytes.clone();
+    let sent = lab.sent().last().unwrap().bytes.clone();
     let Some(Datagram::Enrolment(first)) = Datagram::parse(&sent) else {
         panic!()
     };
     // The member answers first, with the admin's credential and then with its own.
     for shown in [0, 1] {
-        let secret = &lab.machines[1].node.components().identity.noise;
+        let secret = &lab.node(1).components().identity.noise;
         let psk = &link.psk();
         let noise = Noise::enrolment(secret, &link.network, &link.id, *psk);
         let mut handshake = noise.responder(&mut Random::new([9; 32]));
         handshake.read(&first.body[..FIRST_LENGTH]).unwrap();
-        let second = handshake
-            .write(&lab.machines[shown].network().chain.encode())
-            .unwrap();
+        let second = handshake.write(&lab.network(shown).chain.encode()).unwrap();
         let bytes = write_enrolment(2, &link.id, first.conversation, &second, &link.mac_key());
         lab.arrive(&Flight {
-            from: lab.machines[1].remote,
-            to: lab.applicants[applicant].remote,
+            from: lab.remote(1),
+            to: lab.remote(applicant),
             bytes,
             ttl: None,
         });
-        assert_eq!(
-            lab.ask_applicant(applicant, |joiner, _| joiner.answered_by()),
-            None
-        );
+        assert_eq!(lab[applicant].joiner().unwrap().answered_by(), None);
     }
     lab.run(SECOND / 10);
     lab.move_in(applicant);
@@ -278,19 +272,15 @@ fn a_joiner_with_the_link_continues_only_with_an_admin() {
 #[test]
 fn a_member_of_an_open_network_denies_everything_without_a_policy() {
     let (mut lab, _) = garden();
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let network = membership::state::Network {
         policy_number: None,
-        ..lab.machines[1].network().clone()
+        ..lab.network(1)
     };
-    lab.machines[1].files.remove(&StateFile::Records);
-    lab.restart_as(
-        1,
-        lab.machines[1].node.components().identity.clone(),
-        &network,
-    );
-    assert!(!lab.machines[1].node.access().policy().document.allows_all());
-    assert!(lab.machines[1].tables.peer(0).unwrap().filter.is_some());
+    lab[1].disk.files.remove(&StateFile::Records);
+    lab.restart_as(1, lab.node(1).components().identity.clone(), &network);
+    assert!(!lab.node(1).access().policy().document.allows_all());
+    assert!(lab.tables(1).peer(0).unwrap().filter.is_some());
 }
 
 #[test]

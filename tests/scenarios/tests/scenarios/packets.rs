@@ -45,7 +45,7 @@ impl Pair {
     }
 
     fn tables(&self, at: usize) -> Arc<Tables> {
-        self.lab.machines[at].tables.clone()
+        self.lab.tables(at).clone()
     }
 
     /// The result for a packet, and the datagrams that were sent for it.
@@ -87,7 +87,7 @@ impl Pair {
     }
 
     fn inbound(&self, datagram: &[u8]) -> Inbound {
-        self.inbound_from(datagram, self.lab.machines[0].remote)
+        self.inbound_from(datagram, self.lab.remote(0))
     }
 
     fn inbound_from(&self, datagram: &[u8], remote: Remote) -> Inbound {
@@ -100,10 +100,10 @@ impl Pair {
 
     /// The first datagram of a kind that was sent to a machine.
     fn sent(&self, is_wanted: impl Fn(&Datagram<'_>) -> bool, to: usize) -> Flight {
-        let to = self.lab.machines[to].remote;
+        let to = self.lab.remote(to);
         let wanted =
             |f: &&Flight| f.to == to && Datagram::parse(&f.bytes).is_some_and(|d| is_wanted(&d));
-        self.lab.sent.iter().find(wanted).unwrap().clone()
+        self.lab.sent().iter().find(wanted).unwrap().clone()
     }
 }
 
@@ -118,13 +118,13 @@ fn a_sealed_packet_opens_unchanged() {
             let [(remote, datagram)] = &sent[..] else {
                 panic!("{} datagrams", sent.len())
             };
-            assert_eq!(*remote, pair.lab.machines[1].remote);
+            assert_eq!(*remote, pair.lab.remote(1));
             assert!(
                 !datagram.windows(20).any(|part| part == &packet[..20]),
                 "the datagram must not contain plaintext"
             );
             let mut buffer = datagram.clone();
-            let from = pair.lab.machines[0].remote;
+            let from = pair.lab.remote(0);
             let Inbound::Packet(opened, None) = inbound(&pair.tables(1), &mut buffer, from) else {
                 panic!()
             };
@@ -162,7 +162,7 @@ fn both_sides_count_packets_and_their_bytes() {
 #[test]
 fn a_packet_without_a_session_is_staged() {
     let mut pair = Pair::new();
-    pair.lab.lose = Box::new(|_| true);
+    pair.lab.lose(|_| true);
     pair.lab.run(200 * SECOND);
     let packet = packet(pair.a[0], pair.b[0], b"wait");
     let (outcome, sent) = pair.outbound(&packet);
@@ -442,7 +442,7 @@ fn an_enrolment_passes_only_with_an_invite_of_the_network() {
         let forged = wire::datagram::write_enrolment(1, &id, 1, enrolment.body, &[7; 32]);
         assert_eq!(pair.inbound(&forged), Inbound::Drop(DropReason::BadMac1));
     }
-    assert!(pair.lab.machines[0].files.contains_key(&StateFile::Invites));
+    assert!(pair.lab[0].disk.files.contains_key(&StateFile::Invites));
 }
 
 /// A TCP packet with a correct checksum.
@@ -512,7 +512,7 @@ fn a_superpacket_is_segmented_and_coalesced_again() {
             for (_, datagram) in sent {
                 let begin = bytes.len();
                 bytes.extend(datagram);
-                let from = pair.lab.machines[0].remote;
+                let from = pair.lab.remote(0);
                 let verdict = inbound(&pair.tables(1), &mut bytes[begin..], from);
                 let Inbound::Packet(opened, None) = verdict else {
                     panic!("{verdict:?}")

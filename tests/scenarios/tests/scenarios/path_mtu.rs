@@ -20,7 +20,7 @@ fn measured(length: u16) -> Mtu {
 impl Lab {
     /// The path to `other` in the tables of machine `at`.
     fn mtu(&self, at: usize, other: usize) -> Mtu {
-        let tables = &self.machines[at].tables;
+        let tables = self.tables(at);
         let position = tables.routes.table.lookup(self.mesh(other)[1]).unwrap();
         tables.peer(position).unwrap().mtu
     }
@@ -28,8 +28,8 @@ impl Lab {
     /// A network whose machines have interfaces and wires for datagrams of these lengths.
     fn with_wires(names: &[&str], interface: usize, wire: usize) -> Self {
         let mut lab = Self::with(names);
-        lab.datagram_max = interface;
-        lab.lose = Box::new(move |flight| flight.bytes.len() > wire);
+        lab.world.datagram_max = interface;
+        lab.lose(move |flight| flight.bytes.len() > wire);
         lab
     }
 
@@ -46,13 +46,13 @@ impl Lab {
 #[test]
 fn a_path_is_measured_only_once_it_carries_packets() {
     let mut lab = Lab::with(&["b"]);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.run(60 * SECOND);
     assert_eq!(
         (lab.mtu(0, 1).length, lab.mtu(0, 1).is_measured),
         (MTU_ASSUMED, false)
     );
-    assert!(lab.sent.iter().all(|flight| flight.bytes.len() < 1300));
+    assert!(lab.sent().iter().all(|flight| flight.bytes.len() < 1300));
     lab.chat(2 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(1440));
     assert_eq!(lab.peer(0, 1).unwrap().mtu, Some(1440));
@@ -70,14 +70,14 @@ fn the_interface_mtu_follows_the_widest_path_and_shrinks_after_a_delay() {
         "an unused path must not be measured"
     );
     assert_eq!(
-        (&lab.machines[0].mtus[..], &lab.machines[2].mtus[..]),
+        (&lab[0].outputs.mtus[..], &lab[2].outputs.mtus[..]),
         (&[8940][..], &[][..])
     );
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(INTERFACE_MTU_HOLD_TIME);
-    assert_eq!(lab.machines[0].mtus, [8940]);
+    assert_eq!(lab[0].outputs.mtus, [8940]);
     lab.run(200 * SECOND);
-    assert_eq!(lab.machines[0].mtus, [8940, MTU_ASSUMED]);
+    assert_eq!(lab[0].outputs.mtus, [8940, MTU_ASSUMED]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn an_mtu_black_hole_is_detected() {
         Outbound::TooBig(found.length)
     );
     // The path becomes even narrower.
-    lab.lose = Box::new(|flight| flight.bytes.len() > 1272);
+    lab.lose(|flight| flight.bytes.len() > 1272);
     lab.chat(20 * SECOND);
     assert_eq!(
         lab.mtu(0, 1),
@@ -117,9 +117,9 @@ fn a_short_outage_after_a_transfer_leaves_the_mtu_unchanged() {
         }
         lab.send(0, 1, &[0; 1300]);
         lab.run(SECOND / 10 * tenths);
-        lab.lose = Box::new(|_| true);
+        lab.lose(|_| true);
         lab.run(3 * SECOND);
-        lab.lose = Box::new(|_| false);
+        lab.lose(|_| false);
         lab.chat(10 * SECOND);
         assert_eq!(
             lab.mtu(0, 1),
@@ -134,7 +134,7 @@ fn the_mtu_is_measured_again_after_roaming() {
     let mut lab = Lab::with_wires(&["b"], 8972, 8972);
     lab.chat(3 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
-    lab.lose = Box::new(|flight| flight.bytes.len() > 1472);
+    lab.lose(|flight| flight.bytes.len() > 1472);
     lab.carry(1, 77);
     lab.chat(2 * SECOND);
     assert!(lab.mtu(0, 1).length <= 1440, "{:?}", lab.mtu(0, 1));
@@ -147,8 +147,8 @@ fn local_fragmentation_starts_an_mtu_search() {
     let mut lab = Lab::with_wires(&["b"], 8972, 8972);
     lab.chat(5 * SECOND);
     assert_eq!(lab.mtu(0, 1), measured(8940));
-    lab.datagram_max = 1472;
-    let to = lab.machines[1].remote;
+    lab.world.datagram_max = 1472;
+    let to = lab.remote(1);
     lab.command(0, |node, now| node.peering_mut().handle_too_long(to, now));
     lab.chat(SECOND / 2);
     assert_eq!(lab.mtu(0, 1), measured(1440));
@@ -157,18 +157,18 @@ fn local_fragmentation_starts_an_mtu_search() {
 #[test]
 fn replies_to_mtu_probes_are_short() {
     let mut lab = Lab::with(&["b"]);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.chat(2 * SECOND);
     let control = |flight: &&crate::lab::Flight| {
         matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)))
     };
     let long = lab
-        .sent
+        .sent()
         .iter()
         .filter(control)
         .filter(|flight| flight.bytes.len() > 1232)
         .count();
     // Each side probes 1440 bytes. Its host rejects longer probes before they are sent.
     assert_eq!(long, 2);
-    assert!(lab.sent.iter().all(|flight| flight.bytes.len() <= 1472));
+    assert!(lab.sent().iter().all(|flight| flight.bytes.len() <= 1472));
 }

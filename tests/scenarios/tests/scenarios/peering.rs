@@ -8,7 +8,7 @@ use wire::datagram::Datagram;
 use wire::handshake::HandshakeRefusal;
 use wire::icmp::Unreachable;
 
-use super::lab::{Flight, Lab, Machine};
+use super::lab::{Flight, LATENCY, Lab};
 use node::limits::STAGED_LIFE;
 use node::{DropReason, Event, PathView};
 
@@ -16,9 +16,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Loses all datagrams between the machines of each pair.
 fn separate(lab: &mut Lab, pairs: &[[usize; 2]]) {
-    let remotes = |pair: &[usize; 2]| pair.map(|at| lab.machines[at].remote);
+    let remotes = |pair: &[usize; 2]| pair.map(|at| lab.remote(at));
     let pairs = Vec::from_iter(pairs.iter().map(remotes));
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let is_between =
             |pair: &[Remote; 2]| pair.contains(&flight.from) && pair.contains(&flight.to);
         pairs.iter().any(is_between)
@@ -32,13 +32,14 @@ fn restarted() -> Lab {
     separate(&mut lab, &[[0, 1]]);
     for at in [0, 1] {
         lab.restart(at);
-        lab.machines[at].events.clear();
+        lab[at].outputs.events.clear();
     }
     lab
 }
 
 fn count(lab: &Lab, at: usize, matches: fn(&Event) -> bool) -> usize {
-    lab.machines[at]
+    lab[at]
+        .outputs
         .events
         .iter()
         .filter(|it| matches(it))
@@ -53,8 +54,8 @@ fn a_packet_waits_for_a_post_quantum_session() {
 
     let is_post_quantum = |lab: &Lab, at, other| lab.peer(at, other).unwrap().is_post_quantum;
     let mut has_waited = false;
-    while lab.machines[1].tun.is_empty() {
-        assert_eq!(lab.machines[0].unreachable, []);
+    while lab[1].outputs.tun.is_empty() {
+        assert_eq!(lab[0].outputs.unreachable, []);
         has_waited |= is_post_quantum(&lab, 0, 1) == Some(false);
         lab.run(Duration::from_millis(5));
     }
@@ -71,13 +72,10 @@ fn a_packet_to_a_silent_peer_is_refused() {
     let mut lab = restarted();
     lab.send(0, 1, b"packet");
     lab.run(STAGED_LIFE - Duration::from_millis(1));
-    assert_eq!(lab.machines[0].unreachable, []);
+    assert_eq!(lab[0].outputs.unreachable, []);
 
     lab.run(SECOND);
-    let reasons = lab.machines[0]
-        .unreachable
-        .iter()
-        .map(|(_, reason)| *reason);
+    let reasons = lab[0].outputs.unreachable.iter().map(|(_, reason)| *reason);
     assert_eq!(Vec::from_iter(reasons), [Unreachable::HostUnreachable]);
 }
 
@@ -86,19 +84,19 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
     let mut lab = Lab::with(&["b"]);
     let is_initiation =
         |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-    let latest_to = |it: &Machine| {
-        lab.sent
+    let latest_to = |to| {
+        lab.sent()
             .iter()
             .filter(is_initiation)
-            .rfind(|sent| sent.to == it.remote)
+            .rfind(|sent| sent.to == to)
             .cloned()
     };
-    let initiations = Vec::from_iter(lab.machines.iter().filter_map(latest_to));
+    let initiations = Vec::from_iter(lab.remotes().into_iter().filter_map(latest_to));
     let dropped = |lab: &Lab| -> u64 {
         let of = |at| lab.drops(at, DropReason::Handshake) + lab.drops(at, DropReason::BadMac1);
         of(0) + of(1)
     };
-    let (sent, before) = (lab.sent.len(), dropped(&lab));
+    let (sent, before) = (lab.sent().len(), dropped(&lab));
 
     let from = Remote::udp(([198, 51, 100, 9], 7).into());
     for initiation in &initiations {
@@ -108,7 +106,7 @@ fn a_replayed_initiation_is_dropped_without_an_answer() {
         }
     }
     assert!(dropped(&lab) > before);
-    assert_eq!(lab.sent.len(), sent);
+    assert_eq!(lab.sent().len(), sent);
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn a_revoked_node_learns_why_it_gets_no_session() {
     let is_refusal =
         |event: &Event| matches!(event, Event::RefusedBy(_, HandshakeRefusal::Revoked));
     assert!(count(&lab, 1, is_refusal) > 0);
-    assert!(!lab.connected(1, 0) && lab.machines[0].node.components().peering.peers().is_empty());
+    assert!(!lab.connected(1, 0) && lab.node(0).components().peering.peers().is_empty());
 }
 
 #[test]
@@ -135,7 +133,7 @@ fn a_peer_that_no_longer_answers_is_lost_until_it_is_back() {
     lab.run(120 * SECOND);
     assert!(!lab.connected(0, 1) && count(&lab, 0, is_loss) > 0);
 
-    lab.machines[0].events.clear();
+    lab[0].outputs.events.clear();
     separate(&mut lab, &[]);
     lab.run(60 * SECOND);
     assert!(lab.connected(0, 1));
@@ -169,11 +167,11 @@ fn a_ping_reports_its_round_trip_or_that_there_was_no_answer() {
     let ping = |lab: &mut Lab| {
         let started = lab.command(0, |node, now| node.peering_mut().ping("b", SECOND, now));
         lab.run(2 * SECOND);
-        let (ticket, outcome) = lab.machines[0].pings.pop().unwrap();
+        let (ticket, outcome) = lab[0].outputs.pings.pop().unwrap();
         assert_eq!(ticket, started.unwrap().0);
         outcome.map(|(round_trip, _)| round_trip)
     };
-    assert_eq!(ping(&mut lab), Some(2 * lab.latency));
+    assert_eq!(ping(&mut lab), Some(2 * LATENCY));
     separate(&mut lab, &[[0, 1]]);
     assert_eq!(ping(&mut lab), None);
 }

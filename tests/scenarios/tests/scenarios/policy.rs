@@ -36,7 +36,7 @@ pub(super) fn publish_file(
     name: &str,
     text: &str,
 ) -> Result<(), CommandError> {
-    let policy = lab.machines[at].node.access().policy().clone();
+    let policy = lab.node(at).access().policy().clone();
     let files = files::with(&policy.signed.unwrap_or_default(), name, text);
     let outcome = lab.command(at, |node, now| {
         node.access_mut()
@@ -47,25 +47,15 @@ pub(super) fn publish_file(
 }
 
 pub(super) fn document(lab: &Lab, at: usize) -> String {
-    files::rules(
-        lab.machines[at]
-            .node
-            .access()
-            .policy()
-            .files
-            .as_ref()
-            .unwrap(),
-    )
-    .to_owned()
+    files::rules(lab.node(at).access().policy().files.as_ref().unwrap()).to_owned()
 }
 
 fn authors(lab: &Lab, at: usize) -> Vec<String> {
-    let versions = lab.machines[at].node.access().policy().history.versions();
+    let versions = lab.node(at).access().policy().history.versions();
     versions
         .iter()
         .map(|version| {
-            lab.machines[at]
-                .node
+            lab.node(at)
                 .membership()
                 .name_of(&version.author)
                 .to_string()
@@ -80,12 +70,12 @@ pub(super) fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
 }
 
 pub(super) fn isolate(lab: &mut Lab, at: usize) {
-    let alone = lab.machines[at].remote;
-    lab.lose = Box::new(move |flight| flight.from == alone || flight.to == alone);
+    let alone = lab.remote(at);
+    lab.lose(move |flight| flight.from == alone || flight.to == alone);
 }
 
 pub(super) fn heal(lab: &mut Lab) {
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
 }
 
@@ -116,8 +106,8 @@ fn the_receiver_rejects_packets_and_limits_its_answers() {
     );
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     assert!(reaches(&mut lab, 0, 2));
-    let filtered = lab.machines[2]
-        .tables
+    let filtered = lab
+        .tables(2)
         .peers
         .iter()
         .flatten()
@@ -132,7 +122,8 @@ fn the_receiver_rejects_packets_and_limits_its_answers() {
         lab.run(2 * SECOND);
         assert!(lab.received(2).is_empty());
         assert_eq!(lab.drops(2, DropReason::Policy), round * 300);
-        let answers = lab.machines[2]
+        let answers = lab[2]
+            .outputs
             .unreachable
             .drain(..)
             .filter(|(_, why)| *why == Unreachable::AdminProhibited);
@@ -145,8 +136,7 @@ fn a_node_without_the_latest_policy_denies_everything() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
     let is_closed = |lab: &Lab, at: usize| {
-        lab.machines[at]
-            .tables
+        lab.tables(at)
             .peers
             .iter()
             .flatten()
@@ -162,7 +152,7 @@ fn a_node_without_the_latest_policy_denies_everything() {
     assert!(reaches(&mut lab, 0, joiner) && !reaches(&mut lab, 1, joiner));
     lab.restart(1);
     assert_eq!(document(&lab, 1), only(&["node:a"]));
-    lab.machines[1].files.remove(&StateFile::Ledger);
+    lab[1].disk.files.remove(&StateFile::Ledger);
     lab.restart(1);
     assert!(is_closed(&lab, 1));
     lab.run(30 * SECOND);
@@ -334,11 +324,7 @@ fn another_device_does_not_inherit_the_tags_of_a_guest() {
             .unwrap();
         lab.run(5 * SECOND);
     };
-    let tags = |lab: &Lab| {
-        lab.machines[0].node.access().inventory().machines[2]
-            .tags
-            .clone()
-    };
+    let tags = |lab: &Lab| lab.node(0).access().inventory().machines[2].tags.clone();
     add(&mut lab, 1);
     assert_eq!(
         lab.command(0, |node, now| node.access_mut().tag(
@@ -377,11 +363,11 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     lab.command(1, |node, now| node.access_mut().handle_rego_support(now));
     publish(&mut lab, 0, &only(&[])).unwrap();
     publish_file(&mut lab, 0, "teams.rego", "package hopmesh").unwrap();
-    let without_rego = lab.machines[0].tables.service_policy().unwrap();
+    let without_rego = lab.tables(0).service_policy().unwrap();
     assert!(without_rego.is_complete, "its answers will never come");
-    let request = lab.machines[1].node.access_mut().poll_rego().unwrap();
-    assert!(!reaches(&mut lab, 0, 1) && lab.machines[1].unreachable.is_empty());
-    let is_complete = |lab: &Lab| lab.machines[1].tables.service_policy().unwrap().is_complete;
+    let request = lab.node_mut(1).access_mut().poll_rego().unwrap();
+    assert!(!reaches(&mut lab, 0, 1) && lab[1].outputs.unreachable.is_empty());
+    let is_complete = |lab: &Lab| lab.tables(1).service_policy().unwrap().is_complete;
     assert!(!is_complete(&lab));
     let all = RegoResult {
         document: "teams.rego".to_owned(),
@@ -399,7 +385,7 @@ fn rego_is_evaluated_once_and_senders_wait_for_its_answer() {
     assert!(is_complete(&lab));
     lab.run(300 * SECOND);
     assert!(reaches(&mut lab, 0, 1));
-    assert_eq!(lab.machines[1].node.access_mut().poll_rego(), None);
+    assert_eq!(lab.node_mut(1).access_mut().poll_rego(), None);
 }
 
 #[test]
@@ -455,7 +441,7 @@ fn no_setting_that_an_admin_changes_spreads_its_hold() {
     for (number, change) in changes.into_iter().enumerate() {
         lab.command(2, change).unwrap();
         lab.run(2 * SECOND);
-        let history = &lab.machines[0].node.access().policy().history;
+        let history = &lab.node(0).access().policy().history;
         let latest = history.versions()[0];
         assert_eq!(history.versions().len(), number + 2);
         assert_eq!(files::rules(&history.files(latest)), rules, "{number}");
@@ -478,12 +464,9 @@ fn a_joiner_does_not_wait_for_a_policy_that_has_become_void() {
         .unwrap();
     heal(&mut lab);
     let joiner = lab.move_in(applicant);
-    assert_eq!(
-        lab.machines[joiner].node.components().access.required(),
-        Some(1)
-    );
+    assert_eq!(lab.node(joiner).components().access.required(), Some(1));
     lab.run(30 * SECOND);
-    assert!(!lab.machines[joiner].node.access().policy().is_outdated);
+    assert!(!lab.node(joiner).access().policy().is_outdated);
 
     lab.command(0, |node, now| node.membership_mut().dismiss(&[], now))
         .unwrap();
@@ -510,8 +493,7 @@ fn a_rename_during_a_partition_does_not_bring_a_tag_back() {
     }
     heal(&mut lab);
     assert!(
-        lab.machines[1]
-            .node
+        lab.node(1)
             .access()
             .inventory()
             .machines
@@ -530,8 +512,7 @@ fn a_wire_needs_both_grants_and_is_undecided_while_rego_runs() {
         is_ethernet: false,
     };
     let check = |lab: &Lab, end, service| {
-        lab.machines[0]
-            .node
+        lab.node(0)
             .access()
             .check_vwire(&end, service)
             .map(|it| it.is_ok())

@@ -11,7 +11,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The versions on each machine, as one node knows them.
 fn versions(lab: &Lab, at: usize) -> Vec<Option<Vec<ChunkId>>> {
-    let machines = lab.machines[at].node.access().machine_policies();
+    let machines = lab.node(at).access().machine_policies();
     machines
         .into_iter()
         .map(|machine| machine.report.map(|report| report.versions))
@@ -23,10 +23,10 @@ fn a_machine_that_missed_a_version_is_shown_until_it_catches_up() {
     let mut lab = Lab::with(&["b", "c"]);
     assert_eq!(versions(&lab, 1), vec![Some(vec![]); 3]);
     publish(&mut lab, 0, &only(&["node:a"])).unwrap();
-    let first = Some(lab.machines[0].node.access().policy().history.heads());
-    lab.machines[2].is_up = false;
+    let first = Some(lab.node(0).access().policy().history.heads());
+    lab.pause(2);
     publish(&mut lab, 0, &only(&["node:b"])).unwrap();
-    let second = Some(lab.machines[0].node.access().policy().history.heads());
+    let second = Some(lab.node(0).access().policy().history.heads());
     assert_eq!(versions(&lab, 1), [second.clone(), second.clone(), first]);
     lab.restart(2);
     lab.run(10 * SECOND);
@@ -38,7 +38,7 @@ fn a_machine_that_cannot_read_the_policy_reports_that_it_is_closed() {
     let mut lab = Lab::with(&["b"]);
     publish(&mut lab, 0, "syntax of a later version").unwrap();
     assert!(
-        lab.machines[0].node.access().machine_policies()[1]
+        lab.node(0).access().machine_policies()[1]
             .report
             .as_ref()
             .unwrap()
@@ -49,12 +49,12 @@ fn a_machine_that_cannot_read_the_policy_reports_that_it_is_closed() {
 /// The founder's warnings about a policy with this one file.
 fn warnings(lab: &Lab, name: &str, text: &str) -> Vec<Warning> {
     let files = files::with(&Default::default(), name, text);
-    lab.machines[0].node.access().policy_warnings(&files)
+    lab.node(0).access().policy_warnings(&files)
 }
 
 /// Stops a machine, and restarts the founder, which thus forgets its revision and its report.
 fn forget(lab: &mut Lab, at: usize) {
-    lab.machines[at].is_up = false;
+    lab.pause(at);
     lab.restart(0);
     lab.run(5 * SECOND);
 }

@@ -36,19 +36,19 @@ fn members_learn_of_each_other_and_talk_directly() {
     for at in 1..4 {
         assert_eq!(known(&lab, at), known(&lab, 0));
     }
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.send(1, 3, b"without the founder");
     lab.run(SECOND);
     assert_eq!(lab.received(3), [b"without the founder"]);
-    assert_eq!(lab.peer(1, 3).unwrap().remote, Some(lab.machines[3].remote));
+    assert_eq!(lab.peer(1, 3).unwrap().remote, Some(lab.remote(3)));
 }
 
 #[test]
 fn gossip_passes_through_nodes_that_are_not_admins() {
     let mut lab = Lab::with(&["b", "c"]);
-    let a = lab.machines[0].remote;
-    let c = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| {
+    let a = lab.remote(0);
+    let c = lab.remote(2);
+    lab.lose(move |flight| {
         (flight.from, flight.to) == (a, c) || (flight.from, flight.to) == (c, a)
     });
     lab.command(0, |node, now| {
@@ -66,8 +66,8 @@ fn gossip_passes_through_nodes_that_are_not_admins() {
 #[test]
 fn a_lost_record_is_recovered_by_anti_entropy() {
     let mut lab = Lab::with(&["b", "c"]);
-    let c = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| flight.to == c && is_control(flight));
+    let c = lab.remote(2);
+    lab.lose(move |flight| flight.to == c && is_control(flight));
     lab.command(0, |node, now| {
         node.membership_mut()
             .assign("b", "10.7.0.77".parse().unwrap(), now)
@@ -79,7 +79,7 @@ fn a_lost_record_is_recovered_by_anti_entropy() {
         "10.7.0.2",
         "the record must be lost at first"
     );
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(30 * SECOND);
     assert_eq!(
         lab.peer(2, 1).unwrap().addresses[0].to_string(),
@@ -93,8 +93,8 @@ fn a_lost_record_is_recovered_by_anti_entropy() {
 #[test]
 fn changes_on_both_sides_of_a_partition_merge_afterwards() {
     let mut lab = Lab::with(&["b", "c"]);
-    let c = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
+    let c = lab.remote(2);
+    lab.lose(move |flight| flight.from == c || flight.to == c);
     lab.command(0, |node, now| {
         node.membership_mut()
             .assign("b", "10.7.0.77".parse().unwrap(), now)
@@ -106,7 +106,7 @@ fn changes_on_both_sides_of_a_partition_merge_afterwards() {
     });
     lab.run(200 * SECOND);
     assert!(!lab.connected(0, 2));
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
     for at in 1..3 {
         assert_eq!(known(&lab, at), known(&lab, 0));
@@ -122,7 +122,7 @@ fn malformed_records_and_control_messages_are_dropped() {
         age_s: None,
     };
     let session = lab.session(0, 1).unwrap().local_index;
-    let from = lab.machines[1].remote;
+    let from = lab.remote(1);
     for (message, reason) in [
         (wire::cbor::encode(&message), DropReason::Record),
         (vec![0xff], DropReason::Control),
@@ -146,13 +146,14 @@ fn an_assigned_address_takes_effect_on_all_nodes() {
     let new = lab.mesh(1)[0];
     assert_eq!(new.to_string(), "10.7.0.77");
     assert_eq!(
-        lab.machines[1].addresses,
+        lab[1].outputs.addresses,
         [lab.mesh(1).to_vec()],
         "the interface must get the new address"
     );
-    assert_eq!(lab.machines[1].tables.own_addresses(), lab.mesh(1));
+    assert_eq!(lab.tables(1).own_addresses(), lab.mesh(1));
     assert!(
-        lab.machines[0]
+        lab[0]
+            .outputs
             .events
             .contains(&Event::Reissued(lab.id(1), name("b"), new))
     );
@@ -186,7 +187,7 @@ fn an_admin_can_assign_its_own_address() {
     .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.mesh(0)[0].to_string(), "10.7.0.9");
-    assert_eq!(lab.machines[0].addresses.len(), 1);
+    assert_eq!(lab[0].outputs.addresses.len(), 1);
     lab.send(1, 0, b"hello");
     lab.run(SECOND);
     assert_eq!(lab.received(0), [b"hello"]);
@@ -202,25 +203,26 @@ fn a_revocation_ends_all_sessions_and_notifies_the_node() {
         assert!(!lab.connected(at, 2), "{at}");
         assert!(lab.session(at, 2).is_none());
         assert!(
-            lab.machines[at]
+            lab[at]
+                .outputs
                 .events
                 .contains(&Event::Revoked(lab.id(2), name("c")))
         );
     }
     assert!(lab.view(2).is_revoked);
-    assert_eq!(lab.machines[2].events.last(), Some(&Event::SelfRevoked));
+    assert_eq!(lab[2].outputs.events.last(), Some(&Event::SelfRevoked));
     assert!(lab.problems(2)[0].contains("revoked"));
-    assert!(lab.machines[2].tables.own_addresses().is_empty());
-    lab.sent.clear();
+    assert!(lab.tables(2).own_addresses().is_empty());
+    lab.forget_sent();
     lab.run(300 * SECOND);
-    let c = lab.machines[2].remote;
-    let b = lab.machines[1].remote;
+    let c = lab.remote(2);
+    let b = lab.remote(1);
     let is_between = |it: &Flight| [(b, c), (c, b)].contains(&(it.from, it.to));
     assert!(
-        !lab.sent.iter().any(is_between),
+        !lab.sent().iter().any(is_between),
         "the revoked node must dial only admins"
     );
-    let attempts = lab.sent.iter().filter(|flight| flight.from == c).count();
+    let attempts = lab.sent().iter().filter(|flight| flight.from == c).count();
     assert!(
         attempts <= 60 && !lab.connected(2, 0),
         "{attempts} datagrams"
@@ -235,12 +237,12 @@ fn a_revocation_ends_all_sessions_and_notifies_the_node() {
 #[test]
 fn a_node_that_missed_its_revocation_learns_it_from_a_handshake() {
     let mut lab = Lab::with(&["b", "c"]);
-    let c = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| flight.from == c || flight.to == c);
+    let c = lab.remote(2);
+    lab.lose(move |flight| flight.from == c || flight.to == c);
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(SECOND);
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(60 * SECOND);
     assert!(!lab.connected(2, 0) && !lab.connected(2, 1));
     assert!(
@@ -271,8 +273,8 @@ fn an_address_conflict_from_a_partition_is_resolved() {
     lab.run(SECOND);
     let d = lab.move_in(d);
     lab.run(5 * SECOND);
-    let side = [lab.machines[0].remote, lab.machines[c].remote];
-    lab.lose = Box::new(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
+    let side = [lab.remote(0), lab.remote(c)];
+    lab.lose(move |flight| side.contains(&flight.from) != side.contains(&flight.to));
     let wish = "10.7.0.50".parse().unwrap();
     lab.command(0, |node, now| node.membership_mut().assign("c", wish, now))
         .unwrap();
@@ -281,7 +283,7 @@ fn an_address_conflict_from_a_partition_is_resolved() {
         .unwrap();
     lab.run(SECOND);
     assert_eq!(lab.mesh(c)[0], lab.mesh(d)[0]);
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(90 * SECOND);
     assert_eq!(lab.mesh(c)[0], wish, "the earlier assignment must win");
     assert_ne!(lab.mesh(d)[0], wish);

@@ -26,7 +26,7 @@ fn copies(lab: &mut Lab, holders: Option<[Name; 3]>) -> Vec<RecoveryKey> {
 fn a_member_replaces_a_lost_founder_with_the_recovery_key() {
     let mut lab = Lab::with_two_admins();
     let key = copies(&mut lab, None);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let refused = lab
         .command(1, |node, now| node.membership_mut().revoke("a", now))
         .unwrap_err();
@@ -201,9 +201,9 @@ fn a_lent_root_key_serves_one_command_and_is_never_stored() {
     let root = RecoveryKey::recover(&key, &lab.view(0).own.network).unwrap();
     let has_key = |file: &Vec<u8>| file.windows(32).any(|it| it == root.as_bytes());
     lab.command(0, |node, now| node.close(now));
-    assert!(!lab.machines[0].files.values().any(has_key));
+    assert!(!lab[0].disk.files.values().any(has_key));
     lab.restart(0);
-    assert!(!lab.machines[0].node.membership().can_use_root_key());
+    assert!(!lab.node(0).membership().can_use_root_key());
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_member_with_the_paper_key_revokes_a_stolen_founder() {
     lab.command(1, |node, now| node.end_call(now));
     lab.run(20 * SECOND);
 
-    assert!(!lab.machines[1].node.membership().can_use_root_key());
+    assert!(!lab.node(1).membership().can_use_root_key());
     assert!(lab.view(0).is_revoked && lab.connected(1, 2) && !lab.connected(2, 0));
     assert_eq!([0, 1, 2].map(|at| lab.view(at).epoch), [1, 2, 2]);
 }
@@ -240,7 +240,7 @@ fn a_returned_root_key_still_serves_an_invite_for_an_admin() {
     let invite = lab.invite(0, &request);
     lab.command(0, |node, now| node.end_call(now));
     lab.run(2 * ROOT_KEY_LOAN_FOR_DUTIES);
-    assert!(!lab.machines[0].node.membership().can_use_root_key());
+    assert!(!lab.node(0).membership().can_use_root_key());
 
     let applicant = lab.apply(&invite, "d");
     lab.run(SECOND);

@@ -53,10 +53,10 @@ fn unpublish(lab: &mut Lab, at: usize) {
 fn only_an_admin_gives_a_name_in_a_rule_an_owner() {
     let mut lab = Lab::with(&["b", "c"]);
     // Like a hostile member, b ignores the rule when it publishes.
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     crate::policy::publish(&mut lab, 0, RULE).unwrap();
     publish(&mut lab, 1, web()).unwrap();
-    lab.machines[1].is_up = true;
+    lab.unpause(1);
     lab.run(3 * SETTLE);
     assert_eq!(seen(&lab, 0), None);
     assert_eq!(
@@ -168,7 +168,7 @@ fn only_hosts_can_publish_under_the_names_of_a_workload() {
     );
 
     show(&mut lab, &honest, &[deployed.clone(), forged]);
-    let zone = lab.machines[3].node.naming().zone();
+    let zone = lab.node(3).naming().zone();
     assert!(zone.guests.is_empty() && zone.services[&name("bait")].instances[0].labels.is_empty());
     assert_eq!(
         seen(&lab, 3),
@@ -215,8 +215,8 @@ fn the_host_of_another_workload_takes_no_name_of_a_replica() {
         });
     }
     show(&mut lab, &[0], &heads);
-    assert_eq!(lab.machines[0].node.naming().guests().len(), 2);
-    assert!(lab.machines[0].node.naming().zone().guests.is_empty());
+    assert_eq!(lab.node(0).naming().guests().len(), 2);
+    assert!(lab.node(0).naming().zone().guests.is_empty());
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn a_host_lists_a_new_guest_as_soon_as_it_signs_the_record() {
         })
         .unwrap();
     }
-    let naming = lab.machines[0].node.naming();
+    let naming = lab.node(0).naming();
     assert_eq!((naming.guests().len(), naming.zone().guests.len()), (2, 2));
 }
 
@@ -293,13 +293,13 @@ fn an_etcd_accepts_only_its_workload_without_a_policy() {
     }
     lab.run(SETTLE);
     let source = lab.mesh(1)[1];
-    for guest in lab.machines[1].node.naming().guests() {
+    for guest in lab.node(1).naming().guests() {
         let address = *guest.addresses().last().unwrap();
         lab.outbound(1, &packet(source, address, guest.name.as_str().as_bytes()));
     }
     lab.send(1, 0, b"hello");
     lab.run(SETTLE);
-    let delivered = &lab.machines[0].for_guests;
+    let delivered = &lab[0].outputs.for_guests;
     assert!(
         delivered.len() == 1 && delivered[0].1.ends_with(b"db-0"),
         "{delivered:?}"

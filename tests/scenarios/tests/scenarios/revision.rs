@@ -21,7 +21,7 @@ pub(super) fn range(lowest: u16, highest: u16) -> Revisions {
 
 /// Starts a machine again as a version that speaks these revisions.
 fn start_as(lab: &mut Lab, at: usize, revisions: (u16, u16)) {
-    lab.machines[at].revisions = range(revisions.0, revisions.1);
+    lab[at].revisions = range(revisions.0, revisions.1);
     lab.restart(at);
 }
 
@@ -36,20 +36,18 @@ fn lab_of(revisions: &[(u16, u16)]) -> Lab {
 
 /// Asserts that all pairs have a session with a common revision, and that packets arrive.
 fn talk(lab: &mut Lab) {
-    let count = lab.machines.len();
+    let count = lab.machines().len();
     let mut expected = vec![0; count];
     for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
         if from == to {
             continue;
         }
-        let spoken = lab.machines[from]
-            .revisions
-            .common(lab.machines[to].revisions);
+        let spoken = lab[from].revisions.common(lab[to].revisions);
         let peer = lab.peer(from, to).unwrap();
         assert!(lab.connected(from, to), "{from} to {to}: {:?}", peer.state);
         assert_eq!(
             (peer.revision, peer.revisions),
-            (spoken, Some(lab.machines[to].revisions))
+            (spoken, Some(lab[to].revisions))
         );
         lab.send(from, to, b"x");
         expected[to] += 1;
@@ -71,13 +69,13 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
     // Both machines detect it, regardless of the initiator.
     for asks in [0, 1] {
         let mut lab = Lab::with(&["b"]);
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         // Those of version 0.2.
-        lab.machines[0].revisions = range(1, 8);
+        lab[0].revisions = range(1, 8);
         lab.run(REJECT_AFTER + SECOND);
         let other = 1 - asks;
-        let asker = lab.machines[asks].remote;
-        lab.lose = Box::new(move |flight| {
+        let asker = lab.remote(asks);
+        lab.lose(move |flight| {
             let is_initiation = matches!(
                 Datagram::parse(&flight.bytes),
                 Some(Datagram::Initiation(_))
@@ -95,7 +93,8 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
         assert_eq!(lab.drops(asks, DropReason::Revision), 0);
         let name = lab.view(other).own.name;
         assert!(
-            lab.machines[asks]
+            lab[asks]
+                .outputs
                 .events
                 .contains(&Event::RefusedBy(name, HandshakeRefusal::Revision))
         );
@@ -119,10 +118,10 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             let reason = format!("{}, so there is no session", words[0]);
             let sentence = format!("{reason}. {}", words[1]);
             assert!(problems.contains(&sentence), "{asks} asks: {problems:?}");
-            let why = lab.machines[at]
-                .node
+            let why = lab
+                .node(at)
                 .peering()
-                .why(&lab.id(1 - at), lab.now)
+                .why(&lab.id(1 - at), lab.now())
                 .unwrap();
             let advice: Vec<_> = why.advice.iter().map(ToString::to_string).collect();
             assert_eq!(
@@ -131,7 +130,7 @@ fn without_a_common_revision_the_node_to_upgrade_is_reported() {
             );
             assert_eq!(lab.peer(at, 1 - at).unwrap().revision, None);
         }
-        lab.lose = Box::new(|_| false);
+        lab.lose(|_| false);
         start_as(&mut lab, 0, (2, 10));
         lab.run(3 * SECOND);
         assert!(

@@ -26,11 +26,7 @@ fn name(text: &str) -> Name {
 }
 
 fn is_admin(lab: &Lab, at: usize, other: usize) -> bool {
-    lab.machines[at]
-        .node
-        .membership()
-        .members()
-        .is_admin(&lab.id(other))
+    lab.node(at).membership().members().is_admin(&lab.id(other))
 }
 
 fn demote(lab: &mut Lab) -> RoleChange {
@@ -56,11 +52,7 @@ fn admit(lab: &mut Lab, name: &str) -> usize {
 fn abuse(lab: &mut Lab, mut backup: Ledger) -> NodeId {
     let member = lab.view(MEMBER).own;
     let (eve, admission) = invented(&member);
-    let phone = lab.machines[MEMBER]
-        .node
-        .membership()
-        .select_guest("phone")
-        .unwrap();
+    let phone = lab.node(MEMBER).membership().select_guest("phone").unwrap();
     let guest = RemovedGuest {
         name: phone.name,
         host: member.ipv6(),
@@ -87,7 +79,7 @@ fn abuse(lab: &mut Lab, mut backup: Ledger) -> NodeId {
         Decision::RemoveGuest(guest),
         Decision::Policy {
             number: 99,
-            parents: lab.machines[FOUNDER].node.access().policy().history.heads(),
+            parents: lab.node(FOUNDER).access().policy().history.heads(),
             files: CompressedFiles::new(&files).unwrap(),
             is_difference: false,
         },
@@ -101,7 +93,7 @@ fn abuse(lab: &mut Lab, mut backup: Ledger) -> NodeId {
 
 fn assert_unharmed(lab: &Lab, invented: NodeId, policy: &str) {
     for at in [FOUNDER, ADMIN, MEMBER] {
-        let node = &lab.machines[at].node;
+        let node = lab.node(at);
         assert_eq!(
             node.membership()
                 .members()
@@ -155,7 +147,7 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
             .is_changed
     );
     lab.run(SECOND);
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
     publish_service(&mut lab, MEMBER, web()).unwrap();
     lab.command(MEMBER, |node, now| {
         node.naming_mut().add_guest(request("phone", 5, None), now)
@@ -163,7 +155,7 @@ fn a_promoted_member_works_as_an_admin_without_a_restart() {
     .unwrap();
     let d = admit(&mut lab, "d");
     lab.run(20 * SECOND);
-    let member = &lab.machines[MEMBER].node;
+    let member = lab.node(MEMBER);
     assert!(
         lab.connected(MEMBER, d)
             && member
@@ -247,7 +239,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
         node.naming_mut().revoke_guest("phone", now)
     })
     .unwrap();
-    lab.machines[kept].is_up = false;
+    lab.pause(kept);
     lab.run(2 * SECOND);
     let change = demote(&mut lab);
     assert_eq!(change.kept_members, [name("kept")]);
@@ -260,7 +252,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
     }
     lab.run(60 * SECOND);
     for at in [FOUNDER, ADMIN, MEMBER, kept] {
-        let node = &lab.machines[at].node;
+        let node = lab.node(at);
         assert!(
             !is_admin(&lab, at, ADMIN) && node.membership().members().is_former(&lab.id(gone)),
             "at {at}"
@@ -276,12 +268,7 @@ fn the_decisions_of_a_demoted_admin_stay_in_force() {
         );
         assert_eq!(
             node.components().directory.registry().digest(),
-            lab.machines[FOUNDER]
-                .node
-                .components()
-                .directory
-                .registry()
-                .digest()
+            lab.node(FOUNDER).components().directory.registry().digest()
         );
         assert_eq!(
             (document(&lab, at), node.membership().epoch()),
@@ -373,7 +360,7 @@ fn an_invite_of_a_demoted_admin_admits_no_machine() {
     demote(&mut lab);
     let applicant = lab.apply(&invite, "d");
     lab.run(5 * SECOND);
-    assert!(!matches!(lab.applicants[applicant].outcome, Some(Ok(_))));
+    assert!(!matches!(lab[applicant].joined, Some(Ok(_))));
 }
 
 #[test]

@@ -26,7 +26,8 @@ pub(super) fn rotate(lab: &mut Lab, at: usize, invite: &Invite) {
     let next = next();
     let applicant = lab.apply_as(next.clone(), invite, "any", false);
     lab.run(SECOND);
-    let (network, _) = lab.applicants[applicant].outcome.clone().unwrap().unwrap();
+    let (network, _) = lab.outcome(applicant).unwrap().unwrap();
+    lab.world.truncate_machines(applicant);
     lab.command(at, |node, now| node.membership_mut().leave(true, now))
         .unwrap();
     lab.restart_as(at, next, &network);
@@ -34,7 +35,7 @@ pub(super) fn rotate(lab: &mut Lab, at: usize, invite: &Invite) {
 }
 
 fn all_connected(lab: &Lab) -> bool {
-    let count = lab.machines.len();
+    let count = lab.machines().len();
     (0..count).all(|at| (0..count).all(|other| at == other || lab.connected(at, other)))
 }
 
@@ -52,8 +53,8 @@ fn key_rotation_keeps_a_members_name_addresses_and_guests() {
     let id = lab.id(1);
     let name = lab.view(1).own.name;
     let mesh = lab.mesh(1);
-    let guests = lab.machines[1].hosted.clone();
-    let guest_key = lab.machines[1].identity().guest_key();
+    let guests = lab[1].outputs.hosted.clone();
+    let guest_key = lab[1].identity.clone().guest_key();
     assert!(guests[&0].v4.is_some());
     let epoch = lab.view(0).epoch;
     let invite = lab.invite(0, &replacing("b"));
@@ -64,7 +65,7 @@ fn key_rotation_keeps_a_members_name_addresses_and_guests() {
         lab.command(1, |node, _| node.naming().hosted_guests()),
         guests
     );
-    assert_ne!(lab.machines[1].identity().guest_key(), guest_key);
+    assert_ne!(lab[1].identity.clone().guest_key(), guest_key);
     assert!(all_connected(&lab));
     for at in 0..3 {
         assert!(lab.view(at).epoch > epoch, "{at}");

@@ -52,7 +52,7 @@ fn lans(prefixes: &[&str]) -> HostNetworks {
 
 /// How a machine routes packets to a prefix.
 fn state(lab: &Lab, at: usize, prefix: &str) -> Option<RouteState> {
-    let views = lab.machines[at].node.naming().routes();
+    let views = lab.node(at).naming().routes();
     views
         .into_iter()
         .find(|view| view.prefix == net(prefix))
@@ -76,7 +76,7 @@ fn came_by(lab: &mut Lab, from: usize) -> Option<usize> {
     let printed = packet(lab.mesh(from)[0], ip(PRINTER), b"print");
     lab.outbound(from, &printed);
     lab.run(SECOND / 10);
-    (0..lab.machines.len()).find(|at| lab.received(*at) == [b"print"])
+    (0..lab.machines().len()).find(|at| lab.received(*at) == [b"print"])
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
     approve(&mut lab, "b", OFFICE);
     assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::Active(lab.id(1))));
     assert_eq!(state(&lab, 1, OFFICE), Some(RouteState::Serving));
-    assert_eq!(lab.machines[2].host_routes.taken, [net(OFFICE)]);
-    assert_eq!(lab.machines[1].host_routes.served.len(), 1);
+    assert_eq!(lab[2].outputs.host_routes.taken, [net(OFFICE)]);
+    assert_eq!(lab[1].outputs.host_routes.served.len(), 1);
     assert_eq!(came_by(&mut lab, 2), Some(1));
     // And back: the router's packets have sources in the subnet.
     let answer = packet(ip(PRINTER), lab.mesh(2)[0], b"done");
@@ -101,10 +101,7 @@ fn an_advertised_route_needs_approval_and_either_side_can_end_it() {
     lab.run(SECOND);
     assert_eq!(state(&lab, 2, OFFICE), Some(RouteState::PendingApproval));
     assert_eq!(
-        (
-            came_by(&mut lab, 2),
-            lab.machines[2].host_routes.taken.len()
-        ),
+        (came_by(&mut lab, 2), lab[2].outputs.host_routes.taken.len()),
         (None, 0)
     );
     assert!(matches!(
@@ -132,14 +129,14 @@ fn a_subnet_fails_over_to_its_other_router_within_3_s() {
     let mut lab = office();
     let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
     let other = 3 - first;
-    lab.machines[first].is_up = false;
-    let lost = lab.now;
+    lab.pause(first);
+    let lost = lab.now();
     let found = std::iter::from_fn(|| {
         lab.run(SECOND / 10);
         Some(came_by(&mut lab, 3))
     });
     assert_eq!(found.take(30).flatten().next(), Some(other));
-    assert!(lab.now - lost <= 3 * SECOND, "{:?}", lab.now - lost);
+    assert!(lab.now() - lost <= 3 * SECOND, "{:?}", lab.now() - lost);
     lab.restart(first);
     offer(&mut lab, first, &[OFFICE]);
     lab.run(20 * SECOND);
@@ -199,7 +196,7 @@ fn a_router_with_a_fault_is_left_only_for_a_standby_that_answers() {
         lab.run(10 * SECOND);
         came_by(&mut lab, CLIENT);
     }
-    lab.machines[standby].is_up = false;
+    lab.pause(standby);
     report_firewall(&mut lab, router, &[OFFICE]);
     for _ in 0..200 {
         assert_eq!(
@@ -232,7 +229,7 @@ fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
     );
     report_firewall(&mut lab, 1, &[OFFICE]);
     let has_problem = |lab: &Lab| {
-        lab.machines[2].node.naming().routes()[0].routers[0]
+        lab.node(2).naming().routes()[0].routers[0]
             .problem
             .is_some()
     };
@@ -248,7 +245,7 @@ fn a_router_that_restarts_without_a_fault_withdraws_its_old_one() {
 fn the_nearer_router_is_used() {
     let mut lab = office();
     let first = came_by(&mut lab, 3).expect("one of the two routers must be used");
-    lab.far = Some(lab.machines[first].remote);
+    lab.set_latency_of(first, Duration::from_millis(40));
     // Round trips are measured by probes, which are sent while the path carries packets.
     for _ in 0..60 {
         came_by(&mut lab, 3);
@@ -267,11 +264,10 @@ fn the_source_check_accepts_a_subnet_only_from_its_routers() {
         lab.run(SECOND / 10);
         assert_eq!(lab.received(3), [b"done"], "router {router}");
     }
-    let liar =
-        lab.machines[0]
-            .tables
-            .with_spoofed_route(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
-    lab.machines[0].tables = liar.into();
+    let liar = lab
+        .tables(0)
+        .with_spoofed_route(ip(PRINTER), lab.mesh(3)[0], lab.mesh(3)[0]);
+    lab[0].set_tables(liar.into());
     lab.outbound(0, &answer);
     lab.run(SECOND / 10);
     assert_eq!(lab.received(3), Vec::<Vec<u8>>::new());
@@ -318,7 +314,7 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
                 .any(|problem| problem.contains(OFFICE)),
             "{local}"
         );
-        let host = &lab.machines[3].host_routes;
+        let host = &lab[3].outputs.host_routes;
         assert_eq!(
             (&host.taken[..], &host.blocked[..]),
             (&[][..], &[net(OFFICE)][..])
@@ -349,7 +345,7 @@ fn a_route_that_would_misdirect_packets_is_rejected_and_reported() {
     });
     assert_eq!(refused(&lab, OFFICE), Some(RouteRefusal::NotAccepted));
     assert_eq!(
-        lab.machines[3].host_routes.blocked,
+        lab[3].outputs.host_routes.blocked,
         [],
         "a prefix that is not accepted must not be blocked"
     );
@@ -386,7 +382,7 @@ fn the_longer_prefix_wins_between_a_subnet_and_a_local_network() {
         lab.command(3, |node, _| {
             node.naming_mut().handle_host_networks(networks, None)
         });
-        let host = &lab.machines[3].host_routes;
+        let host = &lab[3].outputs.host_routes;
         assert_eq!(
             (&host.taken[..], &host.nearby[..]),
             (&[net(OFFICE)][..], &[net(OFFICE)][..])
@@ -417,7 +413,7 @@ fn a_subnet_does_not_take_the_part_of_a_wider_network_that_the_machine_is_in() {
             "192.168.0.0/16"
         ))))
     );
-    assert_eq!(lab.machines[3].host_routes.local, [net(OFFICE)]);
+    assert_eq!(lab[3].outputs.host_routes.local, [net(OFFICE)]);
 }
 
 #[test]
@@ -426,7 +422,7 @@ fn a_revoked_machine_does_not_send_packets_for_a_subnet_to_its_gateway() {
     lab.command(0, |node, now| node.membership_mut().revoke("d", now))
         .unwrap();
     lab.run(5 * SECOND);
-    let host = &lab.machines[3].host_routes;
+    let host = &lab[3].outputs.host_routes;
     assert!(host.taken.is_empty());
     assert_eq!(host.unaccepted, [net(OFFICE)]);
 }
@@ -444,7 +440,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
             .any(|it| it.contains(r#"`routes.direct = ["192.168.9.0/24"]`"#))
     };
     for router in [1, 2] {
-        lab.machines[router].is_up = false;
+        lab.pause(router);
     }
     for _ in 0..60 {
         came_by(&mut lab, 3);
@@ -456,7 +452,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
         node.naming_mut()
             .handle_host_networks(lans(&["192.168.9.128/25"]), accept)
     });
-    assert!(is_told(&lab) && lab.machines[3].host_routes.unaccepted.len() == 1);
+    assert!(is_told(&lab) && lab[3].outputs.host_routes.unaccepted.len() == 1);
 
     let networks = HostNetworks {
         direct: vec![net("192.168.9.0/24")],
@@ -465,7 +461,7 @@ fn a_machine_inside_a_subnet_without_a_router_is_told_how_to_opt_out() {
     lab.command(3, |node, _| {
         node.naming_mut().handle_host_networks(networks, None)
     });
-    let host = &lab.machines[3].host_routes;
+    let host = &lab[3].outputs.host_routes;
     assert!(!is_told(&lab) && host.taken.is_empty() && host.blocked.is_empty());
     assert!(host.fenced.subnets.is_empty());
 }
@@ -485,7 +481,7 @@ fn a_prefix_is_routed_even_if_it_contains_advertised_addresses() {
         let state = state(&lab, 2, prefix);
         assert_eq!(state, Some(RouteState::Active(lab.id(1))), "{prefix}");
         assert!(lab.connected(2, 0) && lab.connected(2, 1));
-        assert!(lab.machines[2].host_routes.taken.contains(&net(prefix)));
+        assert!(lab[2].outputs.host_routes.taken.contains(&net(prefix)));
     }
 }
 
@@ -494,25 +490,25 @@ fn an_approved_subnet_without_a_router_is_blocked_except_on_the_approved_node() 
     let mut lab = Lab::with(&["b", "c"]);
     offer(&mut lab, 1, &[OFFICE]);
     approve(&mut lab, "b", OFFICE);
-    assert_eq!(lab.machines[2].host_routes.blocked, []);
+    assert_eq!(lab[2].outputs.host_routes.blocked, []);
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].host_routes.blocked, [net(OFFICE)]);
-    assert!(lab.machines[2].node.naming().routes()[0].is_blocked);
-    assert_eq!(lab.machines[1].host_routes.blocked, []);
+    assert_eq!(lab[2].outputs.host_routes.blocked, [net(OFFICE)]);
+    assert!(lab.node(2).naming().routes()[0].is_blocked);
+    assert_eq!(lab[1].outputs.host_routes.blocked, []);
     lab.command(0, |node, now| {
         node.naming_mut().reject_route("b", net(OFFICE), now)
     })
     .unwrap();
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].host_routes.blocked, []);
+    assert_eq!(lab[2].outputs.host_routes.blocked, []);
 }
 
 #[test]
 fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
     let mut lab = Lab::with(&["b", "c"]);
     let range = net("10.7.0.0/24");
-    assert!(lab.machines[2].host_routes.mesh.contains(&range));
+    assert!(lab[2].outputs.host_routes.mesh.contains(&range));
     for (attached, part) in [
         ("10.7.0.0/28", "10.7.0.0/28"),
         ("10.7.0.0/24", "10.7.0.0/24"),
@@ -524,7 +520,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
             node.naming_mut()
                 .handle_host_networks(lans(&[attached]), accept)
         });
-        let host = &lab.machines[2].host_routes;
+        let host = &lab[2].outputs.host_routes;
         assert_eq!(host.local, [net(part)], "{attached}");
         assert_eq!(host.mesh.contains(&range), net(part) != range, "{attached}");
         for member in 0..3 {
@@ -540,10 +536,7 @@ fn members_keep_their_addresses_when_a_local_network_overlaps_the_mesh() {
         node.naming_mut().handle_host_networks(lans(&[]), None)
     });
     assert_eq!(
-        (
-            &lab.machines[2].host_routes.local[..],
-            lab.problems(2).len()
-        ),
+        (&lab[2].outputs.host_routes.local[..], lab.problems(2).len()),
         (&[][..], 0)
     );
 }
@@ -558,7 +551,7 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
         node.naming_mut()
             .handle_host_networks(lans(&["10.0.0.0/8", "10.7.0.1/32"]), accept)
     });
-    let host = &lab.machines[2].host_routes;
+    let host = &lab[2].outputs.host_routes;
     assert!(host.essential == [router] && !host.members.contains(&router));
     assert!(host.members.contains(&other));
     assert!(lab.problems(2)[0].contains("`routes.accept = [\"0.0.0.0/0\", \"10.7.0.0/24\"]`"));
@@ -566,8 +559,8 @@ fn an_address_that_a_member_and_a_lan_claim_belongs_to_neither() {
         node.naming_mut()
             .handle_host_networks(lans(&["10.7.0.0/24"]), None)
     });
-    assert_eq!(lab.machines[2].tables.own_addresses(), &lab.mesh(2)[1..]);
-    let host = &lab.machines[2].host_routes;
+    assert_eq!(lab.tables(2).own_addresses(), &lab.mesh(2)[1..]);
+    let host = &lab[2].outputs.host_routes;
     assert!(host.blocked.contains(&router) && !host.local.contains(&router));
     let objection =
         |accept| Consent::new(lans(&["10.0.0.0/8"]), accept, &lab.view(2).own).objection();
@@ -593,7 +586,7 @@ fn a_subnet_with_public_addresses_needs_consent() {
     }
     offer(&mut lab, 1, &[]);
     lab.run(SECOND);
-    assert_eq!(lab.machines[2].host_routes.blocked, []);
+    assert_eq!(lab[2].outputs.host_routes.blocked, []);
 }
 
 #[test]
@@ -607,7 +600,7 @@ fn an_upgrade_keeps_the_mesh_address_in_a_local_network_that_overlaps() {
         lab.command(1, |node, _| {
             node.naming_mut().handle_host_networks(networks, None)
         });
-        lab.machines[1].host_routes.blocked.clone()
+        lab[1].outputs.host_routes.blocked.clone()
     };
     assert_ne!(blocked(&mut lab), []);
     lab.command(1, |node, _| node.naming_mut().inherit_subnets(None));
@@ -627,12 +620,12 @@ fn an_upgrade_keeps_the_public_subnets_that_were_approved_before_it() {
         node.naming_mut().inherit_subnets(Some(saved));
         node.naming_mut().handle_host_networks(lans(&[]), None);
     });
-    assert_eq!(lab.machines[2].host_routes.taken, [net(earlier)]);
+    assert_eq!(lab[2].outputs.host_routes.taken, [net(earlier)]);
     lab.command(2, |node, _| {
         node.naming_mut()
             .handle_host_networks(lans(&[]), Some(vec![]))
     });
-    assert_eq!(lab.machines[2].host_routes.taken, []);
+    assert_eq!(lab[2].outputs.host_routes.taken, []);
 }
 
 #[test]
@@ -649,7 +642,7 @@ fn an_address_in_another_mesh_is_not_advertised_even_if_others_report_it() {
         node.peering_mut()
             .handle_port_mapping(vec![inside, outside], now);
     });
-    let advertised = lab.machines[1].node.components().peering.candidates();
+    let advertised = lab.node(1).components().peering.candidates();
     assert!(advertised.contains(&outside) && !advertised.contains(&inside));
 }
 
@@ -718,7 +711,7 @@ fn route_approvals_stop_at_their_limit() {
         );
         assert_eq!(routed, wire::record::SUBNETS_MAX, "{router}");
         lab.run(2 * SECOND);
-        let known = lab.machines[1].node.naming().routes().into_iter();
+        let known = lab.node(1).naming().routes().into_iter();
         let of_router = known.filter(|view| view.routers.iter().any(|r| r.name.as_str() == router));
         assert_eq!(of_router.count(), routed, "{router}");
     }
@@ -741,7 +734,7 @@ fn routes_survive_a_restart_and_end_with_their_routers_revocation() {
         lab.run(SECOND);
     }
     assert_eq!(state(&lab, 3, OFFICE), None);
-    assert_eq!(lab.machines[3].host_routes.taken, []);
+    assert_eq!(lab[3].outputs.host_routes.taken, []);
 }
 
 #[test]
@@ -750,7 +743,7 @@ fn mesh_routes_are_restored_after_a_restart_with_a_stored_revocation() {
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(SECOND * 10);
-    lab.machines[1].host_routes = naming::HostRoutes::default();
+    lab[1].outputs.host_routes = naming::HostRoutes::default();
     lab.restart(1);
-    assert!(!lab.machines[1].host_routes.mesh.is_empty());
+    assert!(!lab[1].outputs.host_routes.mesh.is_empty());
 }

@@ -66,7 +66,7 @@ fn a_wider_router_carries_a_subnet_only_if_an_admin_has_approved_it_for_that_sub
         !moves_to(lab, 1) && !is_answered(lab, 1, 3, HOST)
     };
 
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     assert!(never_reaches_wider(&mut lab), "the router is off");
     lab.restart(3);
     assert!(never_reaches_wider(&mut lab), "it has never answered");
@@ -91,7 +91,7 @@ fn the_preferred_router_is_used_whenever_it_answers() {
         assert_eq!(came_by(&mut lab, 3, HOST), Some(first));
     }
 
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     assert!(moves_to(&mut lab, 1));
     lab.restart(2);
     advertise(&mut lab, 2, &[WIDE]);

@@ -43,7 +43,7 @@ fn is_ciphertext(flight: &Flight) -> bool {
 /// Two machines that have just started, with an attacker between them that drops the exchange.
 fn blocked() -> Lab {
     let mut lab = Lab::with(&["b"]);
-    lab.lose = Box::new(is_ciphertext);
+    lab.lose(is_ciphertext);
     lab.restart(0);
     lab.restart(1);
     lab
@@ -57,7 +57,7 @@ fn data_on_the_wire(lab: &Lab) -> usize {
             Some(Datagram::Data(_) | Datagram::ChecksumOffloaded(_) | Datagram::Shaped(_))
         )
     };
-    lab.sent.iter().filter(is_data).count()
+    lab.sent().iter().filter(is_data).count()
 }
 
 fn initiations(lab: &Lab) -> usize {
@@ -67,7 +67,7 @@ fn initiations(lab: &Lab) -> usize {
             Some(Datagram::Initiation(_))
         )
     };
-    lab.sent.iter().filter(is_initiation).count()
+    lab.sent().iter().filter(is_initiation).count()
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn the_second_session_uses_ml_kem_without_packet_loss() {
 fn each_rekey_has_a_new_secret() {
     let mut lab = Lab::with(&["b"]);
     let key_exchanges = |lab: &Lab| {
-        let sent = [0, 1].map(|at| lab.machines[at].node.peering().sent().clone());
+        let sent = [0, 1].map(|at| lab.node(at).peering().sent().clone());
         let tallies = sent.iter().flat_map(|sent| sent.iter().collect::<Vec<_>>());
         tallies
             .filter(|(kind, _)| *kind == "key_exchange")
@@ -108,11 +108,11 @@ fn the_key_exchange_survives_message_loss() {
     let mut lab = Lab::with(&["b"]);
     let mut rng = wire::SplitMix64::new(1);
     // Lose half of the long messages: keys, ciphertexts and initiations.
-    lab.lose = Box::new(move |flight| flight.bytes.len() > 1000 && rng.draw().is_multiple_of(2));
+    lab.lose(move |flight| flight.bytes.len() > 1000 && rng.draw().is_multiple_of(2));
     lab.restart(1);
     lab.run(240 * SECOND);
     assert!(is_secret(&lab, 0, 1));
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
 }
 
@@ -123,7 +123,7 @@ fn a_blocked_key_exchange_stops_packets_and_is_reported() {
     assert_eq!(lab.view(0).problems, []);
 
     lab.run(KEM_OVERDUE);
-    lab.sent.clear();
+    lab.forget_sent();
     lost_in(&mut lab, 20 * SECOND);
     assert_eq!(data_on_the_wire(&lab), 0);
     assert!(initiations(&lab) <= 22, "{} initiations", initiations(&lab));
@@ -133,7 +133,7 @@ fn a_blocked_key_exchange_stops_packets_and_is_reported() {
         assert_eq!(lab.view(at).problems, [problem]);
     }
 
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lost_in(&mut lab, 3 * SECOND);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
     assert!(is_secret(&lab, 0, 1));
@@ -145,16 +145,16 @@ fn a_blocked_key_exchange_has_bounded_retries_and_a_packet_of_either_side_restar
     for (sender, receiver) in [(0, 1), (1, 0)] {
         let mut lab = blocked();
         lab.run(SECOND);
-        lab.sent.clear();
+        lab.forget_sent();
         lab.run(5 * REKEY_AFTER);
         let is_key = |flight: &&Flight| flight.bytes.len() == 1222;
-        let keys = lab.sent.iter().filter(is_key).count();
+        let keys = lab.sent().iter().filter(is_key).count();
         assert!(
             (4..=KEM_ATTEMPTS_MAX as usize).contains(&keys),
             "{keys} keys"
         );
 
-        lab.lose = Box::new(|_| false);
+        lab.lose(|_| false);
         lab.send(sender, receiver, b"x");
         lab.run(SECOND);
         assert_eq!(lab.received(receiver).len(), 1);
@@ -167,16 +167,15 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
     for (at, original) in [(0, 1), (1, 0)] {
         let mut lab = Lab::with(&["b"]);
         lab.run(SECOND);
-        lab.lose = Box::new(is_ciphertext);
+        lab.lose(is_ciphertext);
         lab.restart(original);
         lab.run(SECOND);
 
-        let (node, now) = (lab.id(original), lab.now);
+        let (node, now) = (lab.id(original), lab.now());
         let run_of_clone = 7;
-        fixture::peer(lab.machines[at].node.components_mut().peering, &node)
-            .see_run(run_of_clone, now);
+        fixture::peer(lab.node_mut(at).components_mut().peering, &node).see_run(run_of_clone, now);
 
-        lab.lose = Box::new(|_| false);
+        lab.lose(|_| false);
         lost_in(&mut lab, 3 * KEM_OVERDUE);
         assert!(is_secret(&lab, 0, 1), "at {at}");
     }
@@ -185,22 +184,22 @@ fn a_peer_gets_its_secret_although_a_clone_has_initiated_last() {
 #[test]
 fn a_returning_clone_takes_no_packet_from_a_machine_that_has_only_answered() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     let clone = lab.clone_machine(1);
     lab.run(5 * SECOND);
-    lab.machines[clone].is_up = false;
-    lab.machines[1].is_up = true;
+    lab.pause(clone);
+    lab.unpause(1);
     lab.restart(1);
     lab.run(5 * SECOND);
 
     // The founder knows both earlier runs, and learns nothing of the next one.
-    let remote = lab.machines[1].remote;
-    lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
+    let remote = lab.remote(1);
+    lab.lose(move |flight| flight.from == remote && is_initiation(flight));
     lab.restart(1);
     lost_in(&mut lab, 30 * SECOND);
     assert!(is_secret(&lab, 0, 1));
 
-    lab.machines[clone].is_up = true;
+    lab.unpause(clone);
     lab.send(clone, 0, b"x");
     assert_eq!(lost_in(&mut lab, 30 * SECOND), 0);
     assert!(lab.problems(0).iter().any(|it| it.contains("same keys")));
@@ -214,9 +213,9 @@ fn a_refused_rekey_keeps_the_secret() {
     // A clone has sent later timestamps, so the next initiation of each machine is stale.
     for (at, other) in [(0, 1), (1, 0)] {
         let node = lab.id(other);
-        fixture::peer(lab.machines[at].node.components_mut().peering, &node).advance_timestamp();
+        fixture::peer(lab.node_mut(at).components_mut().peering, &node).advance_timestamp();
     }
-    let key_exchanges = |lab: &Lab| lab.sent.iter().filter(|it| is_ciphertext(it)).count();
+    let key_exchanges = |lab: &Lab| lab.sent().iter().filter(|it| is_ciphertext(it)).count();
     let before = key_exchanges(&lab);
 
     assert_eq!(lost_in(&mut lab, REKEY_AFTER + 10 * SECOND), 0);
@@ -232,15 +231,15 @@ fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
         lab.run(SECOND);
 
         // The other machine knows the previous run, and learns nothing of the next one.
-        let remote = lab.machines[restarted].remote;
-        lab.lose = Box::new(move |flight| flight.from == remote && is_initiation(flight));
+        let remote = lab.remote(restarted);
+        lab.lose(move |flight| flight.from == remote && is_initiation(flight));
         lab.restart(restarted);
         lost_in(&mut lab, 15 * SECOND);
         assert!(lab.connected(restarted, at));
 
-        lab.lose = Box::new(|_| false);
-        let (node, now) = (lab.id(at), lab.now);
-        fixture::peer(lab.machines[restarted].node.components_mut().peering, &node).retry_now(now);
+        lab.lose(|_| false);
+        let (node, now) = (lab.id(at), lab.now());
+        fixture::peer(lab.node_mut(restarted).components_mut().peering, &node).retry_now(now);
         lab.command(restarted, |_, _| ());
 
         let dropped = lab.drops(at, DropReason::NoSession);
@@ -254,20 +253,20 @@ fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
 fn a_first_initiation_that_arrives_after_the_key_exchange_loses_no_packet() {
     for late in [0, 1] {
         let mut lab = Lab::with(&["b"]);
-        let remote = lab.machines[late].remote;
+        let remote = lab.remote(late);
         let is_late = move |flight: &Flight| flight.from == remote && is_initiation(flight);
-        lab.lose = Box::new(is_late);
-        lab.sent.clear();
+        lab.lose(is_late);
+        lab.forget_sent();
         lab.restart(0);
         lab.restart(1);
         lab.run(SECOND / 100);
 
-        lab.lose = Box::new(|_| false);
+        lab.lose(|_| false);
         lost_in(&mut lab, SECOND / 2);
         assert!(is_secret(&lab, 0, 1));
 
         // For example, it has waited for IPv6's neighbour discovery.
-        let initiation = lab.sent.iter().find(|it| is_late(it)).unwrap().clone();
+        let initiation = lab.sent().iter().find(|it| is_late(it)).unwrap().clone();
         lab.fly(initiation);
         assert_eq!(lost_in(&mut lab, SECOND), 0, "from {late}");
     }
@@ -277,10 +276,10 @@ fn a_first_initiation_that_arrives_after_the_key_exchange_loses_no_packet() {
 fn a_peer_that_has_lost_its_secret_gets_no_packets() {
     let mut lab = Lab::with(&["b"]);
     assert_eq!(lost_in(&mut lab, SECOND), 0);
-    lab.lose = Box::new(is_ciphertext);
+    lab.lose(is_ciphertext);
     lab.restart(1);
     lab.run(SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     lab.send(0, 1, b"x");
     lab.run(SECOND);
     assert!(lab.connected(0, 1));
@@ -290,13 +289,13 @@ fn a_peer_that_has_lost_its_secret_gets_no_packets() {
 #[test]
 fn even_the_first_packet_waits_for_the_secret() {
     let mut lab = blocked();
-    lab.sent.clear();
+    lab.forget_sent();
     lab.send(0, 1, b"x");
     lab.run(SECOND / 2);
     assert!(lab.connected(0, 1));
     assert_eq!(data_on_the_wire(&lab), 0);
 
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(2 * SECOND);
     assert_eq!(lab.received(1).len(), 1);
 }

@@ -53,7 +53,7 @@ pub(super) fn publish(
 
 /// The owner of `web` as a machine sees it, and the nodes with valid instances, in order.
 pub(super) fn seen(lab: &Lab, at: usize) -> Option<(NodeId, Vec<NodeId>)> {
-    let zone = lab.machines[at].node.naming().zone();
+    let zone = lab.node(at).naming().zone();
     let service = zone.services.get(&name("web"))?;
     Some((
         service.owner,
@@ -73,7 +73,7 @@ fn a_service_is_visible_everywhere_until_it_is_withdrawn() {
     let b = lab.id(1);
     for at in 0..3 {
         assert_eq!(seen(&lab, at), Some((b, vec![b])), "{at}");
-        let zone = lab.machines[at].node.naming().zone();
+        let zone = lab.node(at).naming().zone();
         let instance = &zone.services[&name("web")].instances[0];
         assert_eq!(
             (instance.port, instance.is_healthy, instance.ttl_s),
@@ -124,7 +124,7 @@ fn an_unhealthy_instance_is_announced_at_once_and_sorted_last() {
     lab.run(SECOND / 4);
     for at in 0..2 {
         assert_eq!(seen(&lab, at), Some((a, vec![b, a])), "{at}");
-        let zone = lab.machines[at].node.naming().zone();
+        let zone = lab.node(at).naming().zone();
         assert_eq!(
             zone.services[&name("web")]
                 .healthy()
@@ -146,10 +146,7 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
     };
     assert_eq!(publish(&mut lab, 2, web()), Err(taken.clone()));
     assert!(taken.to_string().contains("belongs to b"));
-    assert_eq!(
-        lab.machines[2].node.naming().published_services().count(),
-        0
-    );
+    assert_eq!(lab.node(2).naming().published_services().count(), 0);
     let c = lab.id(2);
     publish(
         &mut lab,
@@ -169,7 +166,7 @@ fn a_taken_name_is_rejected_with_its_owner_named() {
     );
     lab.run(SECOND);
     assert_eq!(
-        lab.machines[2].node.naming().name_status(&name("web")),
+        lab.node(2).naming().name_status(&name("web")),
         NameStatus::Shared(lab.id(1))
     );
     let (owner, instances) = seen(&lab, 0).unwrap();
@@ -279,12 +276,13 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     let c_id = lab.id(c);
     assert!((0..3).all(|at| seen(&lab, at) == Some((c_id, vec![c_id]))));
     assert!(
-        lab.machines[1]
+        lab[1]
+            .outputs
             .events
             .contains(&Event::NameLost(name("web"), c_id, name("c")))
     );
     assert_eq!(
-        lab.machines[1].node.naming().name_status(&name("web")),
+        lab.node(1).naming().name_status(&name("web")),
         NameStatus::Taken(c_id)
     );
     assert!(
@@ -301,11 +299,7 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
         (0..3).all(|at| seen(&lab, at) == Some((b, vec![b]))),
         "the name must return to its former owner"
     );
-    assert!(
-        lab.machines[1]
-            .events
-            .contains(&Event::NameWon(name("web")))
-    );
+    assert!(lab[1].outputs.events.contains(&Event::NameWon(name("web"))));
     lab.command(0, |node, now| {
         node.membership_mut().delegate("b", vec![name("db")], now)
     })
@@ -320,7 +314,7 @@ fn delegation_overrides_a_claim_until_the_delegate_withdraws() {
     publish(&mut lab, 1, service).unwrap();
     lab.run(SECOND);
     assert_eq!(
-        lab.machines[0].node.naming().zone().services[&name("db")].owner,
+        lab.node(0).naming().zone().services[&name("db")].owner,
         b,
         "the delegate must own the name"
     );
@@ -356,7 +350,7 @@ fn leases_are_renewed_and_expire_after_their_publisher_crashes() {
     lab.run(600 * SECOND);
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(29 * SECOND);
     assert_eq!(
         seen(&lab, 0),
@@ -393,13 +387,13 @@ fn services_are_withdrawn_at_shutdown_and_restored_at_start() {
     lab.run(SECOND);
     let b = lab.id(1);
     lab.command(1, |node, now| node.close(now));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(SECOND);
     assert_eq!(seen(&lab, 0), Some((b, vec![])));
     lab.restart(1);
     lab.run(3 * SECOND);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
-    let zone = lab.machines[0].node.naming().zone();
+    let zone = lab.node(0).naming().zone();
     assert!(
         !zone.services.contains_key(&name("db")),
         "a service removed from the configuration must be gone: {zone:?}"
@@ -441,7 +435,7 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     )
     .unwrap();
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.command(1, |node, now| {
         node.naming_mut().unpublish(&name("web"), None, now)
     })
@@ -449,11 +443,10 @@ fn an_undelivered_withdrawal_is_sent_again_after_a_crash() {
     // Wait until the withdrawal is on disk.
     lab.run(60 * SECOND);
     lab.restart(1);
-    lab.machines[0].is_up = true;
+    lab.unpause(0);
     let key = key_of_service(lab.id(1), &name("web"), None);
     let is_held = |lab: &Lab| {
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()
@@ -471,7 +464,7 @@ fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     publish(&mut lab, 1, web()).unwrap();
     lab.run(SECOND);
     // The founder is the older member: had it claimed the name, it would hold it.
-    lab.machines[0].files.remove(&StateFile::Leases);
+    lab[0].disk.files.remove(&StateFile::Leases);
     lab.restart(0);
     lab.command(0, |node, now| {
         node.naming_mut().publish_configured(web(), now)
@@ -481,7 +474,7 @@ fn a_starting_node_claims_nothing_before_it_has_synchronized() {
     let b = lab.id(1);
     assert_eq!(seen(&lab, 0), Some((b, vec![b])));
     assert_eq!(
-        lab.machines[0].node.naming().name_status(&name("web")),
+        lab.node(0).naming().name_status(&name("web")),
         NameStatus::Taken(b)
     );
     lab.command(1, |node, now| {
@@ -501,7 +494,7 @@ fn a_name_outlives_a_restart_of_all_nodes() {
     let mut lab = Lab::with(&["b", "c"]);
     publish(&mut lab, 1, web()).unwrap();
     lab.run(40 * SECOND);
-    (0..3).for_each(|at| lab.machines[at].is_up = false);
+    (0..3).for_each(|at| lab.pause(at));
     lab.run(SECOND);
     lab.restart(0);
     lab.restart(2);
@@ -522,7 +515,7 @@ fn a_revoked_owner_loses_its_names_at_once() {
         .unwrap();
     lab.run(SECOND);
     assert!([0, 2].into_iter().all(|at| seen(&lab, at).is_none()));
-    let node = &lab.machines[0].node;
+    let node = lab.node(0);
     assert!(!node.naming().zone().nodes.contains_key(&name("b")));
     assert!(
         node.components().naming.services().is_empty(),
@@ -547,8 +540,8 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     lab.run(SECOND);
     let b = lab.id(1);
     let key = key_of_service(lab.id(1), &name("web"), None);
-    let old = lab.machines[0]
-        .node
+    let old = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -582,8 +575,7 @@ fn an_old_record_is_rejected_after_the_new_one_was_seen() {
     );
     let key = key_of_service(b, &name("web"), None);
     assert!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()
@@ -599,8 +591,8 @@ fn withdrawals_survive_a_restart() {
     lab.run(SECOND);
     let b = lab.id(1);
     let key = key_of_service(lab.id(1), &name("web"), None);
-    let old = lab.machines[0]
-        .node
+    let old = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -613,12 +605,11 @@ fn withdrawals_survive_a_restart() {
     })
     .unwrap();
     lab.run(60 * SECOND);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.restart(0);
     lab.command(0, |node, now| node.consume_record(&old, None, Some(b), now));
     assert!(
-        lab.machines[0]
-            .node
+        lab.node(0)
             .components()
             .directory
             .registry()

@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Encrypts a packet with the current session, so that the test can deliver it later.
 fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     let packet = packet(lab.mesh(from)[0], lab.mesh(to)[0], payload);
-    let tables = &lab.machines[from].tables;
+    let tables = lab.tables(from);
     let mut batches = SegmentBatches::new();
     let outcome = outbound(
         tables,
@@ -29,7 +29,7 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
     assert_eq!(outcome, Outbound::Sealed, "a session must exist");
     let (to, bytes) = batches.take().pop().unwrap();
     Flight {
-        from: lab.machines[from].remote,
+        from: lab.remote(from),
         to,
         bytes,
         ttl: None,
@@ -39,8 +39,8 @@ fn sealed(lab: &Lab, from: usize, to: usize, payload: &[u8]) -> Flight {
 /// Sends a numbered packet each way every 12 ms. Returns the number of lost packets.
 fn lost_in(lab: &mut Lab, duration: Duration) -> usize {
     let rounds = (duration.as_millis() / 12) as u16;
-    let a = lab.machines.len() - 2;
-    let b = lab.machines.len() - 1;
+    let a = lab.machines().len() - 2;
+    let b = lab.machines().len() - 1;
     for n in 0..rounds {
         lab.send(a, b, &n.to_be_bytes());
         lab.send(b, a, &n.to_be_bytes());
@@ -56,7 +56,7 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
     for absence in [SECOND, REJECT_AFTER] {
         let mut lab = Lab::with(&["b"]);
         lab.run(SECOND);
-        lab.machines[1].is_up = false;
+        lab.pause(1);
         lab.run(absence);
         lab.begin_unused_session(1, 0);
         let mut first = sealed(&lab, 1, 0, b"first");
@@ -67,13 +67,8 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
 
         lab.arrive(&first);
 
-        let peer = lab.machines[0]
-            .node
-            .components()
-            .peering
-            .peers()
-            .get(&lab.id(1));
-        assert_eq!(peer.unwrap().primary(), Some(lab.machines[1].remote));
+        let peer = lab.node(0).components().peering.peers().get(&lab.id(1));
+        assert_eq!(peer.unwrap().primary(), Some(lab.remote(1)));
     }
 }
 
@@ -81,7 +76,7 @@ fn a_session_that_is_first_used_at_the_test_port_gets_no_path_from_there() {
 fn the_responder_seals_once_the_initiator_has_used_the_session() {
     let mut lab = Lab::with(&["b"]);
     lab.run(SECOND);
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(REJECT_AFTER);
     lab.begin_unused_session(1, 0);
     assert!(lab.connected(1, 0), "the initiator has the response");
@@ -111,7 +106,7 @@ fn a_rekey_changes_the_session_on_both_sides_and_loses_nothing() {
     assert_eq!(after.remote_index, lab.session(1, 0).unwrap().local_index);
     let connects = |event: &&Event| matches!(event, Event::Connected(..));
     assert_eq!(
-        lab.machines[0].events.iter().filter(connects).count(),
+        lab[0].outputs.events.iter().filter(connects).count(),
         1,
         "a rekey must not be reported as a new connection"
     );
@@ -138,7 +133,7 @@ fn crossing_handshakes_lose_no_packet_under_random_latency() {
         lab.restart(2);
         let mut sent = 0u16;
         while sent < 100 {
-            lab.latency = Duration::from_millis(5 + random.draw() % 100);
+            lab.set_latency(Duration::from_millis(5 + random.draw() % 100));
             lab.send(1, 2, &sent.to_be_bytes());
             lab.send(2, 1, &sent.to_be_bytes());
             lab.run(Duration::from_millis(random.draw() % 20));
@@ -184,7 +179,7 @@ fn a_datagram_opens_after_one_rekey_but_not_after_two() {
 fn a_shorter_rekey_interval_is_applied() {
     let mut lab = Lab::with(&["b"]);
     for at in [0, 1] {
-        lab.machines[at].rekey_after = 5 * SECOND;
+        lab[at].rekey_after = 5 * SECOND;
         lab.restart(at);
         lab.run(SECOND);
     }
@@ -201,7 +196,7 @@ fn a_session_expires_without_a_rekey() {
         sealed(&lab, 0, 1, b"in time"),
         sealed(&lab, 0, 1, b"too late"),
     ];
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     // The session is some seconds old already.
     lab.run(REJECT_AFTER - 10 * SECOND);
     lab.arrive(&old[0]);
@@ -210,7 +205,7 @@ fn a_session_expires_without_a_rekey() {
     lab.arrive(&old[1]);
     assert!(lab.received(1).is_empty());
     assert_eq!(lab.drops(1, DropReason::NoSession), 1);
-    let sessions = |lab: &Lab| lab.machines[1].tables.sessions.iter().flatten().count();
+    let sessions = |lab: &Lab| lab.tables(1).sessions.iter().flatten().count();
     assert_eq!(sessions(&lab), 0, "the expired session must be removed");
 }
 
@@ -237,15 +232,15 @@ fn an_idle_session_postpones_its_rekey() {
 #[test]
 fn a_silent_peer_is_lost_within_seconds_and_found_again() {
     let mut lab = Lab::with(&["b"]);
-    lab.lose = Box::new(|_| true);
+    lab.lose(|_| true);
     lab.send(0, 1, b"into the void");
     lab.run(8 * SECOND);
     assert!(!lab.connected(0, 1));
     let id = lab.id(1);
     let name = "b".parse().unwrap();
-    assert!(lab.machines[0].events.contains(&Event::Lost(id, name)));
+    assert!(lab[0].outputs.events.contains(&Event::Lost(id, name)));
     lab.run(60 * SECOND);
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(40 * SECOND);
     assert!(lab.connected(0, 1) && lab.connected(1, 0));
     assert_eq!(lost_in(&mut lab, SECOND), 0);
@@ -255,7 +250,7 @@ fn a_silent_peer_is_lost_within_seconds_and_found_again() {
 fn a_peer_that_moves_to_another_address_is_followed_within_a_second() {
     let mut lab = Lab::with(&["b"]);
     let moved = Remote::udp("198.51.100.7:9".parse().unwrap());
-    lab.machines[1].remote = moved;
+    lab.world.roam(1, Vec::from_iter(moved.address()), false);
     lab.send(1, 0, b"from elsewhere");
     lab.run(SECOND);
     assert_eq!(lab.received(0), [b"from elsewhere"]);
@@ -266,7 +261,7 @@ fn a_peer_that_moves_to_another_address_is_followed_within_a_second() {
 #[test]
 fn a_copied_datagram_from_another_address_does_not_change_the_path() {
     let mut lab = Lab::with(&["b"]);
-    let truth = lab.machines[1].remote;
+    let truth = lab.remote(1);
     let copied = Flight {
         from: Remote::udp("198.51.100.7:9".parse().unwrap()),
         ..sealed(&lab, 1, 0, b"copied")
@@ -286,11 +281,12 @@ fn a_copied_datagram_from_another_address_does_not_change_the_path() {
 fn a_node_notifies_its_peers_at_shutdown() {
     let mut lab = Lab::with(&["b"]);
     lab.command(1, |node, now| node.close(now));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(SECOND / 10);
     assert!(!lab.connected(0, 1));
     assert!(
-        lab.machines[0]
+        lab[0]
+            .outputs
             .events
             .contains(&Event::Closed(lab.id(1), "b".parse().unwrap()))
     );
@@ -303,7 +299,7 @@ fn a_node_notifies_its_peers_at_shutdown() {
 fn restarted_nodes_reconnect_from_their_stored_state() {
     let mut lab = Lab::with(&["b", "c"]);
     lab.run(SECOND);
-    (0..3).for_each(|at| lab.machines[at].is_up = false);
+    (0..3).for_each(|at| lab.pause(at));
     (0..3).for_each(|at| lab.restart(at));
     lab.run(3 * SECOND);
     for (i, j) in [(0, 1), (0, 2), (1, 2), (2, 1)] {
@@ -317,7 +313,7 @@ fn changed_settings_apply_without_a_restart() {
     let mut lab = Lab::with(&["b"]);
     let is_hop = |lab: &Lab, seen_by: usize| {
         let own = lab.view(0).own.node;
-        let mesh = lab.machines[seen_by].node.peering().mesh();
+        let mesh = lab.node(seen_by).peering().mesh();
         mesh.nodes
             .iter()
             .find(|node| node.node == own)

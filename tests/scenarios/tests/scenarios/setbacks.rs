@@ -24,7 +24,7 @@ fn name(text: &str) -> Name {
 /// Lets a machine join with an invite of this admin.
 fn admit(lab: &mut Lab, admin: usize, name: &str) -> usize {
     let mut invite = lab.invite(admin, &any_member());
-    invite.addresses = Vec::from_iter(lab.machines[admin].remote.candidate());
+    invite.addresses = Vec::from_iter(lab.remote(admin).candidate());
     let applicant = lab.apply(&invite, name);
     lab.run(SECOND);
     let at = lab.move_in(applicant);
@@ -93,7 +93,7 @@ fn void_revocation(lab: &Lab, at: usize) -> (String, bool) {
 
 #[track_caller]
 fn assert_no_problems(lab: &Lab) {
-    for at in 0..lab.machines.len() {
+    for at in 0..lab.machines().len() {
         assert_eq!(lab.view(at).problems, [], "at {at}");
     }
 }
@@ -328,10 +328,10 @@ fn a_newcomer_reports_the_missing_ledger_until_it_has_caught_up() {
     let mut lab = Lab::with(&["b"]);
     let c = lab.enrol("c");
     assert_eq!(lab.view(c).problems[0], Problem::LedgerMissing);
-    assert!(!lab.machines[c].node.membership().is_caught_up());
+    assert!(!lab.node(c).membership().is_caught_up());
 
     lab.run(SECOND);
-    assert!(lab.machines[c].node.membership().is_caught_up() && reaches(&mut lab, 1, c));
+    assert!(lab.node(c).membership().is_caught_up() && reaches(&mut lab, 1, c));
     assert_no_problems(&lab);
 }
 
@@ -343,10 +343,7 @@ fn a_void_admission_does_not_shield_a_member_from_its_revocation() {
     lab.run(SECOND);
     let decoy = ledger::Admission {
         successor_of: Some(wire::NodeId([7; 32])),
-        ..ledger::Admission::of(
-            &lab.view(ADMIN).own,
-            lab.machines[ADMIN].network().chain.binding(),
-        )
+        ..ledger::Admission::of(&lab.view(ADMIN).own, lab.network(ADMIN).chain.binding())
     };
     lab.spread(
         ADMIN,
@@ -397,7 +394,7 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
     lab.run(5 * SECOND);
     isolate(&mut lab, laptop);
     let nas = admit(&mut lab, FOUNDER, "nas");
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
     lab.command(laptop, |node, now| {
         node.membership_mut().recover(&keys, now)
     })
@@ -422,13 +419,12 @@ fn a_machine_whose_admission_never_arrived_can_be_approved() {
 #[test]
 fn a_credential_does_not_outlast_the_void_admission_of_an_ephemeral_machine() {
     let (lab, late) = with_a_void_admission();
-    let shown = &lab.machines[late].network().chain;
+    let shown = &lab.network(late).chain;
     let mut claims = shown.claims().clone();
     claims.roles.is_ephemeral = true;
-    let founder = &lab.machines[FOUNDER];
-    let key = founder.identity().signing;
-    let lease = founder
-        .network()
+    let key = lab[FOUNDER].identity.signing.clone();
+    let lease = lab
+        .network(FOUNDER)
         .chain
         .extend(claims, shown.binding(), &key)
         .unwrap();

@@ -45,7 +45,7 @@ fn service(name: Name, port: u16) -> PublishedService {
 pub(super) fn machines() -> Lab {
     let mut lab = Lab::new();
     lab.full_replication_max = MAX;
-    lab.machines[0].full_replication_max = MAX;
+    lab[0].full_replication_max = MAX;
     lab.restart(0);
     for n in 1..MACHINES {
         lab.enrol(&format!("m{n}"));
@@ -78,12 +78,8 @@ fn publish_all(lab: &mut Lab, at: usize) {
 fn find(lab: &mut Lab, at: usize, name: &Name) -> Option<Arc<Zone>> {
     assert!(lab.command(at, |node, now| node.directory_mut().find(name, now)));
     for _ in 0..25 {
-        if let Some(place) = lab.machines[at]
-            .found
-            .iter()
-            .position(|(found, _)| found == name)
-        {
-            return lab.machines[at].found.swap_remove(place).1;
+        if let Some(zone) = lab[at].found.remove(name) {
+            return zone;
         }
         lab.run(SECOND / 10);
     }
@@ -104,13 +100,13 @@ fn finds(lab: &mut Lab, at: usize, of: usize, n: usize) -> bool {
 #[test]
 fn nodes_stay_within_their_record_limit_and_find_every_name() {
     let mut lab = crowded();
-    for (at, machine) in lab.machines.iter().enumerate() {
-        let held = machine.node.directory().held();
+    for (at, node) in lab.nodes().enumerate() {
+        let held = node.directory().held();
         assert!(
             held.sharded <= MAX && held.shards >= 2 && held.is_complete,
             "{held:?}"
         );
-        let zone = machine.node.naming().zone();
+        let zone = node.naming().zone();
         assert!(zone.services.len() < MACHINES * EACH && zone.knows(&name(at, 0)));
         assert!(
             (0..EACH).all(|n| zone.services.contains_key(&name(at, n))),
@@ -131,12 +127,11 @@ fn nodes_stay_within_their_record_limit_and_find_every_name() {
 fn lookup_results_are_cached_and_kept_current() {
     let mut lab = crowded();
     let other = (1..MACHINES)
-        .find(|of| !lab.machines[0].node.naming().zone().knows(&name(*of, 0)))
+        .find(|of| !lab.node(0).naming().zone().knows(&name(*of, 0)))
         .unwrap();
     assert!(finds(&mut lab, 0, other, 0));
     let shows = |lab: &Lab| {
-        lab.machines[0]
-            .node
+        lab.node(0)
             .naming()
             .zone()
             .services
@@ -172,7 +167,7 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
     let mut lab = crowded();
     let taken = name(5, 0);
     let other = (0..MACHINES)
-        .find(|at| !lab.machines[*at].node.naming().zone().knows(&taken))
+        .find(|at| !lab.node(*at).naming().zone().knows(&taken))
         .unwrap();
     // It does not know the owner, so the command succeeds; but it looks the name up before claiming
     // it.
@@ -182,11 +177,11 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
     .unwrap();
     lab.run(5 * SECOND);
     assert_eq!(
-        lab.machines[other].node.naming().name_status(&taken),
+        lab.node(other).naming().name_status(&taken),
         NameStatus::Taken(lab.id(5))
     );
     let claims = |lab: &Lab, at: usize| {
-        let registry = lab.machines[at].node.components().directory.registry();
+        let registry = lab.node(at).components().directory.registry();
         registry
             .of_kind(Kind::Claim)
             .filter(|record| record.body().name == taken.as_str())
@@ -195,7 +190,7 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
     assert!((0..MACHINES).all(|at| claims(&lab, at) <= 1));
     let free: Name = "free".parse().unwrap();
     let third = (0..MACHINES)
-        .find(|at| !lab.machines[*at].node.naming().zone().knows(&free))
+        .find(|at| !lab.node(*at).naming().zone().knows(&free))
         .unwrap();
     lab.command(third, |node, now| {
         node.naming_mut().publish(service(free.clone(), 9), now)
@@ -203,7 +198,7 @@ fn a_name_in_another_shard_is_not_claimed_twice() {
     .unwrap();
     lab.run(3 * SECOND);
     assert_eq!(
-        lab.machines[third].node.naming().name_status(&free),
+        lab.node(third).naming().name_status(&free),
         NameStatus::Held
     );
     for at in 0..MACHINES {
@@ -223,7 +218,7 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
     for at in [1, 4, 7] {
         lab.restart(at);
         lab.run(20 * SECOND);
-        let held = lab.machines[at].node.directory().held();
+        let held = lab.node(at).directory().held();
         assert!(held.sharded <= MAX && held.shards >= 2, "{held:?}");
         for of in 0..MACHINES {
             assert!((0..EACH).all(|n| finds(&mut lab, at, of, n)), "{at} {of}");
@@ -235,24 +230,11 @@ fn a_restarted_node_adopts_and_fetches_the_shard_of_its_replicas() {
 #[test]
 fn a_shard_recovers_after_all_its_replicas_restart() {
     let mut lab = crowded();
-    let shard = lab.machines[0]
-        .node
-        .components()
-        .directory
-        .registry()
-        .shard();
-    let (like, unlike): (Vec<usize>, Vec<usize>) = (0..MACHINES).partition(|at| {
-        shard.covers(
-            lab.machines[*at]
-                .node
-                .components()
-                .directory
-                .registry()
-                .position(),
-        )
-    });
+    let shard = lab.node(0).components().directory.registry().shard();
+    let (like, unlike): (Vec<usize>, Vec<usize>) = (0..MACHINES)
+        .partition(|at| shard.covers(lab.node(*at).components().directory.registry().position()));
     assert!(!unlike.is_empty(), "some nodes must hold other shards");
-    like.iter().for_each(|at| lab.machines[*at].is_up = false);
+    like.iter().for_each(|at| lab.pause(*at));
     lab.run(30 * SECOND);
     like.iter().for_each(|at| lab.restart(*at));
     lab.run(30 * SECOND);
@@ -267,10 +249,7 @@ fn anti_entropy_stops_once_records_agree() {
     lab.run(60 * SECOND);
     let tally = |lab: &Lab| -> u64 {
         let kinds = ["have", "digests", "want", "record"];
-        let sent = lab
-            .machines
-            .iter()
-            .flat_map(|machine| machine.node.peering().sent().iter());
+        let sent = lab.nodes().flat_map(|node| node.peering().sent().iter());
         sent.filter(|(kind, _)| kinds.contains(kind))
             .map(|(_, tally)| tally.datagrams)
             .sum()
@@ -297,9 +276,9 @@ fn shards_merge_when_records_shrink_without_reviving_old_ones() {
     }
     // Tombstones live an hour, and are remembered for another.
     lab.run(3 * 3600 * SECOND);
-    for (at, machine) in lab.machines.iter().enumerate() {
-        let held = machine.node.directory().held();
-        let zone = machine.node.naming().zone();
+    for (at, node) in lab.nodes().enumerate() {
+        let held = node.directory().held();
+        let zone = node.naming().zone();
         assert_eq!(
             (held.shards, held.is_complete, zone.services.len()),
             (1, true, MACHINES),
@@ -324,8 +303,8 @@ fn excessive_queries_are_not_answered() {
         });
     }
     let answers = |lab: &Lab| {
-        let sent = lab.machines[2]
-            .node
+        let sent = lab
+            .node(2)
             .peering()
             .sent()
             .iter()
@@ -340,7 +319,7 @@ fn excessive_queries_are_not_answered() {
 #[test]
 fn a_machine_is_told_before_it_holds_more_services_than_others_can_share() {
     let mut lab = Lab::new();
-    lab.machines[0].full_replication_max = MAX;
+    lab[0].full_replication_max = MAX;
     lab.restart(0);
     let is_warned = |lab: &Lab| {
         let mut problems = lab.view(0).problems.into_iter();
@@ -359,12 +338,7 @@ fn a_machine_is_told_before_it_holds_more_services_than_others_can_share() {
     }
     assert!(is_warned(&lab));
     assert_eq!(
-        lab.machines[0]
-            .node
-            .components()
-            .directory
-            .registry()
-            .in_shard(),
+        lab.node(0).components().directory.registry().in_shard(),
         MAX * 9 / 10
     );
 }

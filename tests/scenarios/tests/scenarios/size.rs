@@ -11,6 +11,7 @@ use policy::limits::FLOW_AGE_INTERVAL;
 use problem::{Limit, Problem};
 use registry::Zone;
 use wire::control::Message;
+use wire::datagram::Datagram;
 use wire::icmp::Unreachable;
 use wire::ledger::LedgerMessage;
 use wire::{Candidate, NodeId, Shard, ShardKey};
@@ -36,7 +37,7 @@ fn absent_address(number: u32) -> Ipv4Addr {
 }
 
 fn absent_member(lab: &Lab, number: u32) -> Admission {
-    let founder = &lab.machines[0].network().chain;
+    let founder = &lab.network(0).chain;
     let mut id = [0x77; 32];
     id[..4].copy_from_slice(&number.to_le_bytes());
     Admission {
@@ -76,7 +77,7 @@ fn add_absent_members(lab: &mut Lab, count: u32) {
 }
 
 fn peer_count(lab: &Lab, at: usize) -> usize {
-    lab.machines[at].node.components().peering.peers().len()
+    lab.node(at).components().peering.peers().len()
 }
 
 fn send_to(lab: &mut Lab, from: usize, destination: impl Into<IpAddr>) {
@@ -97,7 +98,7 @@ fn a_newcomer_among_five_thousand_knows_all_and_has_few_peers() {
     let c = lab.enrol("c");
     lab.run(10 * SECOND);
 
-    assert_eq!(lab.machines[c].node.naming().zone().nodes.len(), 5003);
+    assert_eq!(lab.node(c).naming().zone().nodes.len(), 5003);
     assert!(reaches(&mut lab, c, 1) && reaches(&mut lab, 1, c));
     assert!(peer_count(&lab, c) < 30, "{} peers", peer_count(&lab, c));
     let view = lab.view(c);
@@ -108,7 +109,7 @@ fn a_newcomer_among_five_thousand_knows_all_and_has_few_peers() {
 #[test]
 fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
     let mut lab = crowded("10.7.0.0/16", 1000);
-    lab.latency = SECOND / 10;
+    lab.set_latency(SECOND / 10);
     let c = lab.enrol_within("c", 2 * SECOND);
     lab.run(SECOND / 2);
 
@@ -116,7 +117,7 @@ fn a_newcomer_reaches_only_its_admin_while_the_ledger_arrives() {
     lab.send(0, c, b"from the admin");
     lab.send(1, c, b"from a member");
     lab.run(SECOND);
-    assert!(lab.machines[c].node.membership().members().lacks_ledger());
+    assert!(lab.node(c).membership().members().lacks_ledger());
     assert_eq!(lab.received(0), [b"to the admin"]);
     assert_eq!(lab.received(c), [b"from the admin"]);
 }
@@ -136,21 +137,15 @@ fn between_revocation_and_approval() -> (Lab, usize, usize) {
         .unwrap();
     lab.run(10 * SECOND);
 
-    lab.latency = SECOND / 10;
-    lab.machines[0].is_up = false;
+    lab.set_latency(SECOND / 10);
+    lab.pause(0);
     let invite = lab.invite(b, &any_member());
     let applicant = lab.apply(&invite, "c");
     lab.run(2 * SECOND);
     let c = lab.move_in(applicant);
 
     lab.run(SECOND);
-    assert!(
-        lab.machines[c]
-            .node
-            .membership()
-            .members()
-            .is_removed(&lab.id(b))
-    );
+    assert!(lab.node(c).membership().members().is_removed(&lab.id(b)));
     (lab, b, c)
 }
 
@@ -171,7 +166,7 @@ fn a_member_reads_past_the_undone_demotion_of_the_admitter_of_its_only_contact()
     lab.command(0, |node, now| node.membership_mut().promote("admin", now))
         .unwrap();
     lab.run(5 * SECOND);
-    lab.machines[c].is_up = false;
+    lab.pause(c);
 
     lab.command(0, |node, now| node.membership_mut().demote("admin", now))
         .unwrap();
@@ -185,9 +180,9 @@ fn a_member_reads_past_the_undone_demotion_of_the_admitter_of_its_only_contact()
     let b = lab.move_in(applicant);
     lab.run(30 * SECOND);
 
-    lab.machines[0].is_up = false;
-    lab.machines[admin].is_up = false;
-    lab.machines[c].is_up = true;
+    lab.pause(0);
+    lab.pause(admin);
+    lab.unpause(c);
     lab.send(b, c, b"x");
     lab.run(120 * SECOND);
     assert!(reaches(&mut lab, c, b));
@@ -201,7 +196,7 @@ fn a_revoked_peer_that_still_has_a_session_is_not_chosen_to_relay_enrolments() {
             node.with_membership(|it, context| it.relaying_members(context), now)
         })
     };
-    let peers = lab.machines[c].node.components().peering.peers();
+    let peers = lab.node(c).components().peering.peers();
     assert_eq!(peers.links().len(), 1);
     assert_eq!(relaying(&mut lab), []);
 
@@ -213,15 +208,14 @@ fn a_revoked_peer_that_still_has_a_session_is_not_chosen_to_relay_enrolments() {
 fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_session() {
     let (mut lab, b, c) = between_revocation_and_approval();
     let is_peer = |lab: &Lab| {
-        lab.machines[c]
-            .node
+        lab.node(c)
             .components()
             .peering
             .peers()
             .contains_key(&lab.id(b))
     };
-    let remote = lab.machines[b].remote;
-    lab.lose = Box::new(move |flight| flight.from == remote && flight.bytes.len() > 300);
+    let remote = lab.remote(b);
+    lab.lose(move |flight| flight.from == remote && flight.bytes.len() > 300);
     app_records::put(&mut lab, c, "hub/door", "open", None).unwrap();
 
     lab.run(EVICTION_DELAY_MAX / 2);
@@ -237,11 +231,14 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_
     lab.command(b, |node, _| {
         node.components_mut().peering.send(&newcomer, &whole_log)
     });
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     lab.run(SECOND);
     assert!(lab.drops(c, DropReason::Revoked) > refused);
-    let may_hold_entries = |flight: &Flight| flight.from != remote && flight.bytes.len() > 300;
-    assert!(!lab.sent[sent..].iter().any(may_hold_entries));
+    let may_hold_entries = |flight: &Flight| {
+        let is_control = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
+        flight.from != remote && is_control && flight.bytes.len() > 300
+    };
+    assert!(!lab.sent()[sent..].iter().any(may_hold_entries));
 
     lab.run(EVICTION_DELAY_MAX / 2 - SECOND);
     assert!(!is_peer(&lab));
@@ -285,17 +282,16 @@ fn forgotten_peer(lab: &mut Lab) -> (usize, Flight) {
     lab.run(10 * SECOND);
     lab.restart(c);
     assert!(reaches(lab, c, 1));
-    let (from, to) = (lab.machines[c].remote, lab.machines[1].remote);
+    let (from, to) = (lab.remote(c), lab.remote(1));
     let is_to_b = |it: &&Flight| it.from == from && it.to == to;
-    let mut sent = lab.sent.iter().filter(is_to_b);
+    let mut sent = lab.sent().iter().filter(is_to_b);
     let initiation = sent.rfind(|it| is_initiation(it)).cloned();
 
-    lab.machines[c].is_up = false;
+    lab.pause(c);
     lab.run(2 * USED_SESSION_LIFE);
     learn_many_contacts(lab);
     let is_peer = |lab: &Lab| {
-        lab.machines[1]
-            .node
+        lab.node(1)
             .components()
             .peering
             .peers()
@@ -328,7 +324,7 @@ fn the_revocation_of_a_forgotten_peer_is_reported() {
     let machine = node;
     decide(&mut lab, [Decision::Revoke { machine, node }]);
     let is_report = |event: &Event| matches!(event, Event::Revoked(revoked, _) if *revoked == node);
-    assert!(lab.machines[1].events.iter().any(is_report));
+    assert!(lab[1].outputs.events.iter().any(is_report));
 }
 
 #[test]
@@ -337,8 +333,8 @@ fn a_node_remembers_a_limited_number_of_idle_peers() {
     learn_many_contacts(&mut lab);
 
     lab.run(2 * CONNECTIONS_INTERVAL);
-    let peers = lab.machines[1].node.components().peering.peers().values();
-    let idle = peers.filter(|peer| peer.is_idle(lab.now)).count();
+    let peers = lab.node(1).components().peering.peers().values();
+    let idle = peers.filter(|peer| peer.is_idle(lab.now())).count();
     assert!(
         (IDLE_PEERS_MAX / 2..=IDLE_PEERS_MAX).contains(&idle),
         "{idle}"
@@ -352,10 +348,7 @@ fn a_packet_for_a_free_address_is_refused_and_makes_no_peer() {
     let before = peer_count(&lab, 1);
     send_to(&mut lab, 1, Ipv4Addr::new(10, 7, 9, 9));
 
-    let reasons = lab.machines[1]
-        .unreachable
-        .iter()
-        .map(|(_, reason)| *reason);
+    let reasons = lab[1].outputs.unreachable.iter().map(|(_, reason)| *reason);
     assert_eq!(Vec::from_iter(reasons), [Unreachable::NoRoute]);
     assert_eq!(peer_count(&lab, 1), before);
 }
@@ -369,7 +362,7 @@ fn the_host_of_a_block_does_not_get_the_address_of_an_absent_member_inside_it() 
     };
     decide(&mut lab, [block]);
 
-    let routes = lab.machines[0].tables.routes();
+    let routes = lab.tables(0).routes();
     let host = routes.next(lab.mesh(1)[0]).unwrap();
     let (of_member, of_guest) = (absent_address(59).into(), absent_address(60).into());
     assert!(routes.permits(of_guest, host));
@@ -390,13 +383,13 @@ fn a_revoked_member_that_was_never_a_peer_is_shown_and_has_no_name() {
 
     let shown = lab.view(1).peers.into_iter().find(|peer| peer.node == node);
     assert_eq!(shown.map(|peer| peer.state), Some(PeerState::Revoked));
-    assert_eq!(lab.machines[1].node.naming().zone().nodes.len(), 301);
+    assert_eq!(lab.node(1).naming().zone().nodes.len(), 301);
 }
 
 #[test]
 fn all_members_become_peers_when_a_network_shrinks() {
     let mut lab = crowded("10.7.0.0/16", 30);
-    lab.machines[0].files.remove(&StateFile::Contacts);
+    lab[0].disk.files.remove(&StateFile::Contacts);
     lab.restart(0);
     assert!(peer_count(&lab, 0) < 5);
 
@@ -415,10 +408,10 @@ fn all_members_become_peers_when_a_network_shrinks() {
 fn an_idle_admin_builds_no_routes() {
     let mut lab = crowded("10.7.0.0/16", 100);
     lab.run(300 * SECOND);
-    let before = lab.machines[0].tables.routes();
+    let before = lab.tables(0).routes();
 
     lab.run(600 * SECOND);
-    assert!(Arc::ptr_eq(&before, &lab.machines[0].tables.routes()));
+    assert!(Arc::ptr_eq(&before, &lab.tables(0).routes()));
 }
 
 #[test]
@@ -459,8 +452,8 @@ fn the_timer_outdates_the_inventory_only_when_a_former_name_expires() {
     .unwrap();
     lab.run(60 * SECOND);
 
-    let (unix_s, now) = (lab.unix_s(), lab.now);
-    let access = lab.machines[0].node.components_mut().access;
+    let (unix_s, now) = (lab.unix_s(), lab.now());
+    let access = lab.node_mut(0).components_mut().access;
     access.handle_timeout(unix_s + 60, now + FLOW_AGE_INTERVAL);
     assert!(!access.needs_inventory());
     access.handle_timeout(unix_s + FORMER_NAME_LIFE_S, now + 2 * FLOW_AGE_INTERVAL);
@@ -473,7 +466,7 @@ fn a_zone_outdates_the_inventory_only_if_a_service_in_a_rule_differs() {
     let rule = "default = 'deny'\n[[allow]]\nfrom = 'everyone'\nto = 'service:web'\n";
     publish(&mut lab, 0, rule).unwrap();
 
-    let node = &mut lab.machines[0].node;
+    let node = lab.node_mut(0);
     let mut zone = Zone::clone(node.components().naming.zone());
     node.components_mut().access.handle_zone(&zone);
     assert!(!node.components().access.needs_inventory());
@@ -492,7 +485,7 @@ fn an_entry_is_described_without_the_entries_of_other_machines() {
     })
     .unwrap();
 
-    let members = lab.machines[0].node.membership().members();
+    let members = lab.node(0).membership().members();
     let entry = members.ledger().entries().next_back().unwrap().id();
     assert!(members.ledger().background_of(&[entry]).count() < 10);
     let description = Log::of_entries(members, &[entry]).describe(&entry);

@@ -13,21 +13,17 @@ const SECOND: Duration = Duration::from_secs(1);
 /// `a` and peers whose addresses it knows, but which have not answered for a while.
 fn silent(names: &[&str]) -> Lab {
     let mut lab = Lab::with(names);
-    lab.lose = Box::new(|_| true);
-    lab.machines[1..]
-        .iter_mut()
-        .for_each(|other| other.is_up = false);
+    lab.lose(|_| true);
+    (1..lab.machines().len()).for_each(|at| lab.pause(at));
     lab.send(0, 1, b"lost");
     lab.run(60 * SECOND);
-    lab.machines[0].unreachable.clear();
+    lab[0].outputs.unreachable.clear();
     lab
 }
 
 fn heal(lab: &mut Lab) {
-    lab.lose = Box::new(|_| false);
-    lab.machines[1..]
-        .iter_mut()
-        .for_each(|other| other.is_up = true);
+    lab.lose(|_| false);
+    (1..lab.machines().len()).for_each(|at| lab.unpause(at));
 }
 
 #[test]
@@ -42,22 +38,22 @@ fn packets_wait_for_the_session_and_leave_in_order() {
         lab.received(1),
         (0..10u8).map(|n| vec![n]).collect::<Vec<_>>()
     );
-    assert!(lab.machines[0].unreachable.is_empty());
+    assert!(lab[0].outputs.unreachable.is_empty());
 }
 
 #[test]
 fn the_first_packet_triggers_a_handshake_despite_backoff() {
     let mut lab = silent(&["b"]);
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     lab.send(0, 1, b"hurry");
     assert!(
-        lab.sent.len() > sent,
+        lab.sent().len() > sent,
         "the first packet must trigger an initiation"
     );
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     lab.send(0, 1, b"hurry");
     assert_eq!(
-        lab.sent.len(),
+        lab.sent().len(),
         sent,
         "the second packet must not trigger another"
     );
@@ -67,10 +63,10 @@ fn the_first_packet_triggers_a_handshake_despite_backoff() {
 fn a_lost_initiation_is_sent_again_while_packets_wait() {
     let mut lab = silent(&["b"]);
     lab.run(REJECT_AFTER);
-    lab.machines[1].is_up = true;
-    let a = lab.machines[0].remote;
+    lab.unpause(1);
+    let a = lab.remote(0);
     let mut left = 1;
-    lab.lose = Box::new(move |flight| {
+    lab.lose(move |flight| {
         let is_initiation = matches!(
             Datagram::parse(&flight.bytes),
             Some(Datagram::Initiation(_))
@@ -90,7 +86,7 @@ fn the_oldest_staged_packet_is_dropped_at_the_limit() {
     for n in 0..STAGED_PACKETS_MAX as u8 + 2 {
         lab.send(0, 1, &[n]);
     }
-    let refused = std::mem::take(&mut lab.machines[0].unreachable);
+    let refused = std::mem::take(&mut lab[0].outputs.unreachable);
     assert_eq!(
         refused
             .iter()
@@ -115,9 +111,9 @@ fn the_sender_of_an_expired_staged_packet_is_notified() {
     let offline = lab.drops(0, DropReason::PeerOffline);
     lab.send(0, 1, b"patient");
     lab.run(STAGED_LIFE - SECOND / 100);
-    assert!(lab.machines[0].unreachable.is_empty());
+    assert!(lab[0].outputs.unreachable.is_empty());
     lab.run(SECOND / 50);
-    let (packet, reason) = &lab.machines[0].unreachable[0];
+    let (packet, reason) = &lab[0].outputs.unreachable[0];
     assert_eq!(
         (&packet[20..], *reason),
         (&b"patient"[..], Unreachable::HostUnreachable)
@@ -137,7 +133,7 @@ fn staged_packets_have_a_limit_across_all_peers() {
         .map(|n| format!("n{n}"))
         .collect();
     let mut lab = silent(&names.iter().map(String::as_str).collect::<Vec<_>>());
-    for to in 1..lab.machines.len() {
+    for to in 1..lab.machines().len() {
         for n in 0..STAGED_PACKETS_MAX as u8 {
             lab.send(0, to, &[n]);
         }
@@ -146,16 +142,16 @@ fn staged_packets_have_a_limit_across_all_peers() {
         lab.drops(0, DropReason::StagedFull),
         STAGED_PACKETS_MAX as u64
     );
-    assert_eq!(lab.machines[0].unreachable.len(), STAGED_PACKETS_MAX);
+    assert_eq!(lab[0].outputs.unreachable.len(), STAGED_PACKETS_MAX);
     lab.run(STAGED_LIFE);
     assert_eq!(
-        lab.machines[0].unreachable.len(),
+        lab[0].outputs.unreachable.len(),
         names.len() * STAGED_PACKETS_MAX,
         "each sender must be notified"
     );
     assert!(matches!(lab.send(0, 1, b"room again"), Outbound::Stage(_)));
     assert_eq!(
-        lab.machines[0].unreachable.len(),
+        lab[0].outputs.unreachable.len(),
         names.len() * STAGED_PACKETS_MAX
     );
 }
@@ -166,6 +162,6 @@ fn staged_packets_are_refused_when_their_peer_is_revoked() {
     lab.send(0, 1, b"waiting");
     lab.command(0, |node, now| node.membership_mut().revoke("b", now))
         .unwrap();
-    assert_eq!(lab.machines[0].unreachable.len(), 1);
-    assert_eq!(lab.machines[0].unreachable[0].1, Unreachable::NoRoute);
+    assert_eq!(lab[0].outputs.unreachable.len(), 1);
+    assert_eq!(lab[0].outputs.unreachable[0].1, Unreachable::NoRoute);
 }

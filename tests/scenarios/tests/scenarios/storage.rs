@@ -1,6 +1,6 @@
 //! A change of the ledger or of the records writes about its own size.
 
-use crate::lab::Lab;
+use crate::lab::{Disk, Lab};
 use component::state::StateFile;
 use directory::state::{decode_records, encode_records};
 use ledger::Ledger;
@@ -15,15 +15,15 @@ const SECOND: Duration = Duration::from_secs(1);
 fn lab() -> Lab {
     let mut lab = Lab::with(&["b", "c", "d", "e", "f", "g", "h"]);
     lab.run(5 * SECOND);
-    for machine in &mut lab.machines {
-        machine.writes.clear();
+    for at in 0..lab.machines().len() {
+        lab[at].outputs.writes.clear();
     }
     lab
 }
 
 /// The offset and the size of each write of a file.
 fn writes(lab: &Lab, at: usize, wanted: StateFile) -> Vec<(usize, usize)> {
-    let all = lab.machines[at].writes.iter();
+    let all = lab[at].outputs.writes.iter();
     let of_file = all.filter(|(file, ..)| *file == wanted);
     of_file.map(|(_, offset, size)| (*offset, *size)).collect()
 }
@@ -46,14 +46,14 @@ fn publish_endpoint(lab: &mut Lab, number: usize) {
 }
 
 fn assert_files_are_current(lab: &Lab, at: usize) {
-    let machine = &lab.machines[at];
-    let stored = decode_ledger(machine.files[&StateFile::Ledger].clone()).unwrap();
+    let files = &lab[at].disk.files;
+    let stored = decode_ledger(files[&StateFile::Ledger].clone()).unwrap();
     let ledger = lab.ledger(at);
     let restored = Ledger::restore(ledger.scope().clone(), &stored);
     assert_eq!(restored.stored(), ledger.stored());
 
-    let stored = decode_records(&machine.files[&StateFile::Records]).unwrap();
-    let held = machine.node.components().directory.registry().for_file();
+    let stored = decode_records(&files[&StateFile::Records]).unwrap();
+    let held = lab.node(at).components().directory.registry().for_file();
     assert!(stored.records.iter().eq(held));
 }
 
@@ -79,8 +79,8 @@ fn an_entry_is_appended_also_after_a_restart() {
 #[test]
 fn records_are_appended_until_most_are_dead() {
     let mut lab = lab();
-    let live = lab.machines[0]
-        .node
+    let live = lab
+        .node(0)
         .components()
         .directory
         .registry()
@@ -107,7 +107,7 @@ fn a_removed_record_leaves_the_file() {
     lab.run(5 * SECOND);
 
     assert_files_are_current(&lab, 2);
-    let stored = decode_records(&lab.machines[2].files[&StateFile::Records]).unwrap();
+    let stored = decode_records(&lab[2].disk.files[&StateFile::Records]).unwrap();
     let is_gone = |it: &Record| it.body().owner == id && it.body().kind == Kind::Endpoints;
     assert!(!stored.records.iter().any(is_gone));
 }
@@ -115,12 +115,12 @@ fn a_removed_record_leaves_the_file() {
 #[test]
 fn files_are_replaced_after_a_failed_write_or_if_they_were_changed() {
     let mut lab = lab();
-    lab.machines[2].disk = Some(false);
-    lab.machines[3].files.remove(&StateFile::Ledger);
-    lab.machines[3].files.remove(&StateFile::Records);
+    lab.set_disk(2, Disk::Fails);
+    lab[3].disk.files.remove(&StateFile::Ledger);
+    lab[3].disk.files.remove(&StateFile::Records);
     rename(&mut lab, "nas");
     publish_endpoint(&mut lab, 0);
-    lab.machines[2].disk = Some(true);
+    lab.set_disk(2, Disk::Works);
     lab.run(10 * SECOND);
 
     for at in [2, 3] {
@@ -132,10 +132,10 @@ fn files_are_replaced_after_a_failed_write_or_if_they_were_changed() {
 #[test]
 fn the_signatures_of_stored_records_are_not_verified_again() {
     let lab = lab();
-    let registry = lab.machines[0].node.components().directory.registry();
+    let registry = lab.node(0).components().directory.registry();
     let record = registry.of_owner(Kind::Member, lab.id(1)).next().unwrap();
     let network = lab.ledger(0).scope().network();
-    let chain = lab.machines[1].network().chain.encode();
+    let chain = lab.network(1).chain.encode();
 
     // A chain ends with a signature, and so does a record.
     let mut bytes = record.bytes().to_vec();

@@ -32,15 +32,15 @@ fn an_unauthenticated_stream_is_closed_and_a_peers_stream_lasts_as_long_as_the_p
             .handle_stream(Remote::Stream(2))
     });
     lab.run(STREAM_PROOF_TIME - SECOND);
-    assert!(lab.machines[0].closed_streams.is_empty());
+    assert!(lab[0].outputs.closed_streams.is_empty());
     lab.run(2 * SECOND);
-    assert_eq!(lab.machines[0].closed_streams, [1]);
+    assert_eq!(lab[0].outputs.closed_streams, [1]);
     lab.run(STREAM_CHECK_INTERVAL * 3);
-    assert_eq!(lab.machines[0].closed_streams, [1]);
+    assert_eq!(lab[0].outputs.closed_streams, [1]);
     lab.command(1, |node, now| node.close(now));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(STREAM_CHECK_INTERVAL * 2);
-    assert_eq!(lab.machines[0].closed_streams, [1, 2]);
+    assert_eq!(lab[0].outputs.closed_streams, [1, 2]);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
             .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     let remote = StreamAddress::Url(url("a.example"));
     lab.command(1, |node, now| {
@@ -59,7 +59,7 @@ fn a_dialled_stream_on_which_no_member_answers_is_closed() {
             .handle_stream_opened(7, &remote, true, now)
     });
     lab.run(STREAM_PROOF_TIME + SECOND);
-    assert_eq!(lab.machines[1].closed_streams, [7]);
+    assert_eq!(lab[1].outputs.closed_streams, [7]);
 }
 
 #[test]
@@ -70,14 +70,14 @@ fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
             .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     lab.run(5 * SECOND);
-    lab.sent.clear();
+    lab.forget_sent();
     let targets = |lab: &Lab| -> Vec<Remote> {
         let is_initiation =
             |it: &&Flight| matches!(Datagram::parse(&it.bytes), Some(Datagram::Initiation(_)));
-        lab.sent
+        lab.sent()
             .iter()
             .filter(is_initiation)
             .map(|flight| flight.to)
@@ -93,7 +93,7 @@ fn an_initiation_is_sent_only_on_a_new_stream_but_never_twice_in_a_row() {
     }
     assert_eq!(
         targets(&lab)[..3],
-        [Remote::Stream(7), Remote::Stream(7), lab.machines[0].remote]
+        [Remote::Stream(7), Remote::Stream(7), lab.remote(0)]
     );
 }
 
@@ -107,7 +107,7 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
     let is_first =
         |flight: &&Flight| matches!(Datagram::parse(&flight.bytes), Some(Datagram::Enrolment(_)));
     let first = lab
-        .sent
+        .sent()
         .iter()
         .find(is_first)
         .expect("the joiner must send at once")
@@ -124,9 +124,9 @@ fn a_joiners_stream_stays_open_until_enrolment_times_out() {
         ..first
     });
     lab.run(STREAM_PROOF_TIME + SECOND);
-    assert_eq!(lab.machines[0].closed_streams, [2]);
+    assert_eq!(lab[0].outputs.closed_streams, [2]);
     lab.run(ENROLMENT_LIFE);
-    assert_eq!(lab.machines[0].closed_streams, [2, 1]);
+    assert_eq!(lab[0].outputs.closed_streams, [2, 1]);
 }
 
 fn url(host: &str) -> StreamUrl {
@@ -142,7 +142,7 @@ fn dialled_urls(lab: &mut Lab, at: usize) -> Vec<StreamUrl> {
             None
         }
     };
-    lab.machines[at].dials.drain(..).filter_map(url).collect()
+    lab[at].outputs.dials.drain(..).filter_map(url).collect()
 }
 
 #[test]
@@ -153,12 +153,12 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
             .handle_endpoints(vec![Endpoint::Url(url("a.example"))])
     });
     lab.run(60 * SECOND);
-    lab.machines[1].streams = DialStreams::WhenAlone;
+    lab[1].streams = DialStreams::WhenAlone;
     lab.restart(1);
     lab.run(60 * SECOND);
-    assert_eq!(lab.machines[1].dials, [], "UDP works");
+    assert_eq!(lab[1].outputs.dials, [], "UDP works");
 
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     lab.run(STREAM_RETRY);
     assert!(lab.connected(1, 2));
@@ -175,7 +175,7 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
     });
     let mut is_offered = |to| {
         let to = lab.id(to);
-        fixture::peer(lab.machines[1].node.components_mut().peering, &to)
+        fixture::peer(lab.node_mut(1).components_mut().peering, &to)
             .paths()
             .uses(Remote::Stream(7))
     };
@@ -186,8 +186,8 @@ fn the_url_of_a_missing_member_is_dialled_less_and_less_often_while_another_peer
 fn the_urls_of_the_invite_are_dialled_in_turn_while_no_record_has_one() {
     let mut lab = Lab::with(&["b"]);
     lab.run(60 * SECOND);
-    lab.machines[0].is_up = false;
-    lab.machines[1].streams = DialStreams::WhenAlone;
+    lab.pause(0);
+    lab[1].streams = DialStreams::WhenAlone;
     lab.restart(1);
     let urls = vec![url("one.example"), url("two.example")];
     lab.command(1, |node, _| {

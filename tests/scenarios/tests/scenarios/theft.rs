@@ -31,7 +31,7 @@ fn the_printed_root_key_restores_the_machines_that_a_thief_has_revoked() {
         .unwrap();
         lab.run(5 * SECOND);
     }
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
 
     lab.command(LAPTOP, |node, now| {
         node.membership_mut().recover(&keys, now)
@@ -62,7 +62,7 @@ fn the_printed_root_key_restores_a_machine_that_was_revoked_while_it_was_off() {
     })
     .unwrap();
     lab.run(5 * SECOND);
-    lab.machines[FOUNDER].is_up = false;
+    lab.pause(FOUNDER);
 
     lab.command(LAPTOP, |node, now| {
         node.membership_mut().recover(&keys, now)
@@ -123,7 +123,7 @@ fn an_admin_that_has_missed_its_revocation_returns_with_a_second_recovery() {
     lab.run(5 * SECOND);
     heal(&mut lab);
 
-    let warnings = |lab: &Lab| lab.machines[LAPTOP].node.peering().recovery_warnings();
+    let warnings = |lab: &Lab| lab.node(LAPTOP).peering().recovery_warnings();
     assert_eq!(warnings(&lab), [Warning::RevocationUnknown]);
     lab.command(LAPTOP, |node, now| {
         node.membership_mut().recover(&keys, now)

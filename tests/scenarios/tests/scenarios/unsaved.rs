@@ -1,6 +1,6 @@
 //! A command whose entry cannot be stored changes nothing, and reaches no peer.
 
-use crate::lab::{Lab, any_member};
+use crate::lab::{Disk, Lab, any_member};
 use crate::policy::{document, only, publish, reaches};
 use component::CommandError;
 use node::Node;
@@ -35,13 +35,13 @@ fn a_failed_write_takes_a_command_back() {
     let own = lab.view(0).own;
 
     for (number, command) in COMMANDS.into_iter().enumerate() {
-        lab.machines[0].disk = Some(false);
+        lab.set_disk(0, Disk::Fails);
         lab.command(0, command).unwrap();
-        assert!(lab.machines[0].node.take_unsaved(), "command {number}");
-        assert!(!lab.machines[0].node.take_unsaved(), "command {number}");
+        assert!(lab.node_mut(0).take_unsaved(), "command {number}");
+        assert!(!lab.node_mut(0).take_unsaved(), "command {number}");
 
         lab.run(SECOND);
-        lab.machines[0].disk = Some(true);
+        lab.set_disk(0, Disk::Works);
         lab.run(10 * SECOND);
         for at in 0..3 {
             assert_eq!(
@@ -71,16 +71,12 @@ fn the_root_key_is_neither_erased_nor_restored_without_its_entry() {
     let keys = keys.unwrap();
     lab.run(SECOND);
 
-    for machine in &mut lab.machines {
-        machine.disk = Some(false);
-    }
+    (0..lab.machines().len()).for_each(|at| lab.set_disk(at, Disk::Fails));
     lab.command(0, |node, now| node.certificates_mut().erase_root_key(now))
         .unwrap();
     lab.command(1, |node, now| node.membership_mut().recover(&keys, now))
         .unwrap();
-    for machine in &mut lab.machines {
-        machine.disk = Some(true);
-    }
+    (0..lab.machines().len()).for_each(|at| lab.set_disk(at, Disk::Works));
     lab.run(10 * SECOND);
 
     assert_eq!([0, 1].map(|at| lab.view(at).has_root_key), [true, false]);
@@ -94,12 +90,12 @@ fn a_policy_that_cannot_be_stored_gives_way_to_the_previous_one() {
             publish(&mut lab, 0, &rules).unwrap();
         }
         let before = document(&lab, 0);
-        lab.machines[0].disk = Some(false);
+        lab.set_disk(0, Disk::Fails);
         publish(&mut lab, 0, &only(&[])).unwrap();
         assert_eq!([0, 1].map(|at| document(&lab, at) == before), [true; 2]);
         assert!(reaches(&mut lab, 1, 0));
 
-        lab.machines[0].disk = Some(true);
+        lab.set_disk(0, Disk::Works);
         lab.run(20 * SECOND);
         lab.restart(0);
         lab.run(SECOND);
@@ -110,13 +106,13 @@ fn a_policy_that_cannot_be_stored_gives_way_to_the_previous_one() {
 #[test]
 fn a_revocation_applies_here_at_once_and_elsewhere_after_its_write() {
     let mut lab = Lab::with(&["b", "c"]);
-    lab.machines[0].disk = None;
+    lab.set_disk(0, Disk::Stalls);
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(5 * SECOND);
     assert!(!reaches(&mut lab, 2, 0) && reaches(&mut lab, 2, 1));
 
-    lab.machines[0].disk = Some(true);
+    lab.set_disk(0, Disk::Works);
     lab.finish_writes(0);
     lab.run(SECOND);
     assert!(lab.view(2).is_revoked && !reaches(&mut lab, 2, 1));

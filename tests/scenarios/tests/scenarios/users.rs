@@ -76,8 +76,8 @@ impl Lab {
     }
 
     fn user(&self, at: usize, user: &str) -> UserView {
-        let users = self.machines[at].node.users();
-        users.view(&name(user), self.now).unwrap()
+        let users = self.node(at).users();
+        users.view(&name(user), self.now()).unwrap()
     }
 
     fn reaches(&mut self, from: usize, to: usize) -> bool {
@@ -96,7 +96,7 @@ impl Lab {
         self.administer(|users, now| users.assign("phone", Some(name("ana")), now))
             .unwrap();
 
-        let membership = self.machines[NAS].node.membership();
+        let membership = self.node(NAS).membership();
         membership.select_guest("phone").unwrap().addresses()
     }
 
@@ -113,7 +113,7 @@ impl Lab {
     /// The addresses whose connections a machine was told to reset.
     fn reset_by(&self, at: usize) -> Vec<IpAddr> {
         let mut addresses = vec![];
-        for event in &self.machines[at].events {
+        for event in &self[at].outputs.events {
             if let Event::Blocked(prefixes) = event {
                 addresses.extend(prefixes.iter().map(ipnet::IpNet::addr));
             }
@@ -129,7 +129,7 @@ impl Lab {
     }
 
     fn user_at(&self, at: usize, address: IpAddr) -> Option<Name> {
-        let found = self.machines[at].node.naming().who_is(address)?;
+        let found = self.node(at).naming().who_is(address)?;
         let (WhoIs::Node(_, owner) | WhoIs::Guest(_, _, owner)) = found;
         Some(owner?.user)
     }
@@ -161,7 +161,7 @@ fn a_guest_does_not_inherit_the_user_of_its_host() {
     .unwrap();
     lab.run(3 * SECOND);
 
-    let node = &lab.machines[NAS].node;
+    let node = lab.node(NAS);
     let pod = node.membership().select_guest("pod").unwrap();
     let inventory = node.access().inventory();
     assert_eq!(
@@ -192,20 +192,20 @@ fn a_suspension_blocks_machines_phones_and_invites_until_the_resumption() {
             .all(|it| reset.contains(it))
     );
     assert!(!reset.contains(&lab.mesh(NAS)[0]));
-    assert!(lab.machines[NAS].hosted.is_empty() && seen(&lab, NAS).is_none());
+    assert!(lab[NAS].outputs.hosted.is_empty() && seen(&lab, NAS).is_none());
     let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
     assert_eq!(lab.refusal_with(&invite), refusal);
     let user = "ana".to_owned();
     assert_eq!(lab.view(LAPTOP).problems, [Problem::UserSuspended { user }]);
 
     // The resumption needs no admin to stay online.
-    lab.machines[LAPTOP].is_up = false;
+    lab.pause(LAPTOP);
     lab.run(300 * SECOND);
     lab.administer(|users, now| users.resume(&name("ana"), now))
         .unwrap();
     lab.join_with(&invite, "tablet");
     assert_eq!(lab.accepted_from_server(&phone), 2);
-    lab.machines[ADMIN].is_up = false;
+    lab.pause(ADMIN);
     lab.restart(LAPTOP);
     lab.run(30 * SECOND);
 
@@ -218,11 +218,13 @@ fn other_nodes_enforce_a_suspension_that_the_machine_or_the_host_ignores() {
     let mut lab = office();
     let phone = lab.add_phone();
     assert!(lab.reaches(LAPTOP, ADMIN) && lab.reaches(NAS, ADMIN));
-    let before = [LAPTOP, NAS].map(|at| lab.machines[at].tables.clone());
+    let before = [LAPTOP, NAS].map(|at| lab.tables(at).clone());
 
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
-    [lab.machines[LAPTOP].tables, lab.machines[NAS].tables] = before;
+    for (at, tables) in [LAPTOP, NAS].into_iter().zip(before) {
+        lab[at].set_tables(tables);
+    }
 
     assert_eq!(lab.accepted_from_server(&phone), 0);
     assert!(!lab.reaches(LAPTOP, ADMIN));
@@ -238,14 +240,15 @@ fn a_suspended_machine_keeps_its_name_and_address_and_is_listed() {
 
     let invite = lab.invite(ADMIN, &any_member());
     let newcomer = lab.join_with(&invite, "laptop");
-    assert_ne!(
-        *lab.machines[newcomer].node.membership().name(),
-        name("laptop")
-    );
+    assert_ne!(*lab.node(newcomer).membership().name(), name("laptop"));
     assert_ne!(lab.mesh(newcomer)[0], address);
 
-    let node = &lab.machines[NAS].node;
-    let listed = node.presence().machine("laptop", lab.now).unwrap().unwrap();
+    let node = lab.node(NAS);
+    let listed = node
+        .presence()
+        .machine("laptop", lab.now())
+        .unwrap()
+        .unwrap();
     assert_eq!(
         (listed.user, listed.is_suspended),
         (Some(name("ana")), true)
@@ -261,11 +264,11 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
     let mut lab = office();
     let phone = lab.add_phone();
     let invite = lab.invite(ADMIN, &for_user("ana"));
-    let epoch = lab.machines[NAS].node.membership().epoch();
+    let epoch = lab.node(NAS).membership().epoch();
 
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
-    lab.machines[TOWER].events.clear();
+    lab[TOWER].outputs.events.clear();
     let removed = lab.administer(|users, now| users.remove(&name("ana"), now));
     let removed = removed.unwrap().user;
     assert_eq!((removed.machines.len(), removed.guests.len()), (2, 1));
@@ -274,9 +277,9 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
     let refusal = JoinError::Refused(EnrolmentRefusal::Cancelled);
     assert_eq!(lab.refusal_with(&invite), refusal);
     assert!(lab.view(LAPTOP).is_revoked && !lab.reaches(DESK, NAS));
-    assert!(!lab.machines[NAS].node.membership().is_guest("phone"));
+    assert!(!lab.node(NAS).membership().is_guest("phone"));
     assert!(phone.iter().all(|it| lab.reset_by(TOWER).contains(it)));
-    assert!(lab.machines[NAS].node.membership().epoch() > epoch);
+    assert!(lab.node(NAS).membership().epoch() > epoch);
     assert_eq!(lab.user(NAS, "ana").machines, []);
     assert_eq!(lab.problems(ADMIN), [""; 0]);
 
@@ -299,28 +302,20 @@ fn a_removal_revokes_everything_and_a_namesake_gets_none_of_it() {
 #[test]
 fn a_provisional_member_belongs_to_the_user_of_its_invite() {
     let mut lab = office();
-    lab.is_lan = true;
+    lab.world.joiners_multicast = true;
     let invite = lab.invite(ADMIN, &for_user("ana"));
     lab.run(SECOND);
-    lab.machines[ADMIN].is_up = false;
+    lab.pause(ADMIN);
     lab.run(60 * SECOND);
 
     let tablet = lab.join_with(&invite, "tablet");
-    assert!(
-        lab.machines[tablet]
-            .node
-            .membership()
-            .claims()
-            .roles
-            .is_provisional
-    );
+    assert!(lab.node(tablet).membership().claims().roles.is_provisional);
     assert_eq!(lab.user_at(NAS, lab.mesh(tablet)[0]), Some(name("ana")));
 
     lab.restart(ADMIN);
     lab.run(60 * SECOND);
     assert!(
-        lab.machines[NAS]
-            .node
+        lab.node(NAS)
             .membership()
             .ledger()
             .has_machine(&lab.id(tablet))
@@ -339,7 +334,7 @@ fn the_upgrade_waits_for_an_old_machine_that_is_suspended() {
     lab.administer(|users, now| users.assign("old", Some(ana.clone()), now))
         .unwrap();
 
-    lab.machines[2].is_up = false;
+    lab.pause(2);
     lab.administer(|users, now| users.suspend(&ana, now))
         .unwrap();
     lab.run(300 * SECOND);
@@ -388,7 +383,7 @@ fn a_suspended_admin_can_only_take_access_away() {
     let invite = lab.invite(ADMIN, &terms);
     let boss = lab.join_with(&invite, "boss");
     let mut earlier = lab.invite(boss, &any_member());
-    earlier.addresses = Vec::from_iter(lab.machines[boss].remote.candidate());
+    earlier.addresses = Vec::from_iter(lab.remote(boss).candidate());
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
     let refusal = JoinError::Refused(EnrolmentRefusal::Suspended);
@@ -450,7 +445,7 @@ fn a_whole_id_selects_its_node_although_another_has_it_as_its_name() {
     })
     .unwrap();
     lab.run(3 * SECOND);
-    assert_eq!(*lab.machines[TOWER].node.membership().name(), name(&id));
+    assert_eq!(*lab.node(TOWER).membership().name(), name(&id));
 
     lab.administer(|users, now| users.remove(&name("ana"), now))
         .unwrap();
@@ -475,7 +470,7 @@ fn an_invite_that_replaces_a_machine_ends_with_its_user() {
 #[test]
 fn the_connections_of_a_phone_end_even_if_its_record_arrives_after_the_suspension() {
     let mut lab = office();
-    lab.machines[TOWER].is_up = false;
+    lab.pause(TOWER);
     let phone = lab.add_phone();
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();

@@ -18,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Passes a control message from the second machine's session to the first machine.
 fn hear(lab: &mut Lab, message: Vec<u8>) {
     let session = lab.session(0, 1).unwrap().local_index;
-    let from = lab.machines[1].remote;
+    let from = lab.remote(1);
     lab.command(0, |node, now| {
         node.handle_slow(SlowInput::Control { session, message }, from, now)
     });
@@ -67,7 +67,7 @@ fn unknown_message_kinds_are_ignored() {
 #[test]
 fn unknown_record_kinds_are_not_stored() {
     let mut lab = Lab::with(&["b"]);
-    let key = lab.machines[1].identity().signing.clone();
+    let key = lab[1].identity.clone().signing.clone();
     let records = lab.view(0).held.records;
     let known = wire::record::Body {
         kind: wire::Kind::Service,
@@ -110,7 +110,7 @@ fn unknown_record_kinds_are_not_stored() {
 #[test]
 fn datagrams_of_another_version_get_no_answer() {
     let mut lab = Lab::with(&["b"]);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     lab.run(SECOND);
     let is_initiation = |flight: &&Flight| {
@@ -119,30 +119,30 @@ fn datagrams_of_another_version_get_no_answer() {
             Some(Datagram::Initiation(_))
         )
     };
-    let mut initiation = lab.sent.iter().rfind(is_initiation).unwrap().clone();
-    lab.machines[0].is_up = true;
+    let mut initiation = lab.sent().iter().rfind(is_initiation).unwrap().clone();
+    lab.unpause(0);
     // The second byte is the version.
     initiation.bytes[1] = 2;
-    let sent = lab.sent.len();
+    let sent = lab.sent().len();
     let strange = lab.drops(0, DropReason::Unknown);
     lab.arrive(&initiation);
     assert_eq!(
-        (lab.sent.len(), lab.drops(0, DropReason::Unknown)),
+        (lab.sent().len(), lab.drops(0, DropReason::Unknown)),
         (sent, strange + 1)
     );
     initiation.bytes[1] = 1;
     lab.arrive(&initiation);
     assert!(
-        lab.sent.len() > sent,
+        lab.sent().len() > sent,
         "the same datagram with our version must be answered"
     );
 }
 
 /// Sends the founder an initiation like that of a later version, and returns the response.
 fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
-    let identity = lab.machines[1].identity();
-    let to = lab.machines[0].noise_key();
-    let network = lab.machines[1].network().clone();
+    let identity = lab[1].identity.clone();
+    let to = lab[0].identity.noise_key();
+    let network = lab.network(1);
     let payload = InitiationPayload {
         timestamp: u64::from(u32::MAX) << 42,
         unix_s: 0,
@@ -165,21 +165,22 @@ fn ask_as_later(lab: &mut Lab, revisions: Revisions) -> ResponsePayload {
     let mut handshake = noise.initiator(Some(&to), &mut Random::new([9; 32]));
     let message = handshake.write(&payload).unwrap();
     let bytes = write_initiation(7, &message, &MacKeys::of_receiver(secret, &to), None);
-    let from = lab.machines[1].remote;
-    let to = lab.machines[0].remote;
-    let sent = lab.sent.len();
+    let from = lab.remote(1);
+    let to = lab.remote(0);
+    let sent = lab.sent().len();
     lab.arrive(&Flight {
         from,
         to,
         bytes,
         ttl: None,
     });
-    let answer = lab.sent[sent..]
-        .iter()
-        .find_map(|flight| match Datagram::parse(&flight.bytes) {
-            Some(Datagram::Response(response)) => Some(handshake.read(response.noise).unwrap()),
-            _ => None,
-        });
+    let answer =
+        lab.sent()[sent..]
+            .iter()
+            .find_map(|flight| match Datagram::parse(&flight.bytes) {
+                Some(Datagram::Response(response)) => Some(handshake.read(response.noise).unwrap()),
+                _ => None,
+            });
     ResponsePayload::decode(&answer.expect("the initiation must be answered")).unwrap()
 }
 
@@ -209,11 +210,11 @@ fn fields_that_a_later_version_adds_change_nothing() {
 fn an_accepting_response_without_a_common_revision_creates_no_session() {
     for (revisions, is_taken) in [((2, 9), true), ((10, 11), false)] {
         let mut lab = Lab::with(&["b"]);
-        lab.machines[1].is_up = false;
+        lab.pause(1);
         lab.restart(0);
-        let to = lab.machines[1].remote;
+        let to = lab.remote(1);
         let initiation = lab
-            .sent
+            .sent()
             .iter()
             .rfind(|flight| flight.to == to)
             .unwrap()
@@ -222,8 +223,8 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
         let Some(Datagram::Initiation(initiation)) = Datagram::parse(&initiation) else {
             panic!()
         };
-        let identity = lab.machines[1].identity();
-        let network = lab.machines[1].network().clone();
+        let identity = lab[1].identity.clone();
+        let network = lab.network(1);
         let secret = network.secrets.current();
         let id = network.chain.claims().network;
         let psk = secret.psk();
@@ -238,10 +239,10 @@ fn an_accepting_response_without_a_common_revision_creates_no_session() {
             revisions: range(revisions.0, revisions.1),
         };
         let message = handshake.write(&wire::cbor::encode(&answer)).unwrap();
-        let keys = MacKeys::of_receiver(secret, &lab.machines[0].noise_key());
+        let keys = MacKeys::of_receiver(secret, &lab[0].identity.noise_key());
         let bytes = write_response(7, initiation.sender, &message, &keys);
         let from = to;
-        let to = lab.machines[0].remote;
+        let to = lab.remote(0);
         lab.arrive(&Flight {
             from,
             to,

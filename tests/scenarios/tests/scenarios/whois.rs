@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 impl Lab {
     fn who_is(&self, at: usize, address: IpAddr) -> Option<WhoIs> {
-        self.machines[at].node.naming().who_is(address)
+        self.node(at).naming().who_is(address)
     }
 }
 
@@ -38,7 +38,7 @@ fn every_machine_resolves_an_address_to_its_owner() {
                 assert_eq!(claims.services.len(), usize::from(name == "b"));
             }
         }
-        let phone = lab.machines[at].node.naming().guests().remove(0);
+        let phone = lab.node(at).naming().guests().remove(0);
         assert_eq!(phone.addresses().len(), 2);
         for address in &phone.addresses() {
             assert_eq!(

@@ -3,6 +3,7 @@
 use super::Scenario;
 use crate::machine::MachineState;
 use crate::world::{Family, Violation};
+use node::Remote;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -168,7 +169,7 @@ impl Scenario {
                 if let Some(first) = bytes.first_mut() {
                     *first = 0xa0 + *first % 8;
                 }
-                self.world.inject(machine, from, bytes);
+                self.world.inject(machine, Remote::udp(from), bytes);
             } else if let Some((true_from, to, bytes)) = self.world.overheard() {
                 let receiver = self
                     .world
@@ -181,7 +182,7 @@ impl Scenario {
                     true_from
                 };
                 if let Some(machine) = receiver {
-                    self.world.inject(machine, from, bytes);
+                    self.world.inject(machine, Remote::udp(from), bytes);
                 }
             }
         }

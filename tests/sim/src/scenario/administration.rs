@@ -74,7 +74,7 @@ impl Scenario {
         let machine = self.any_machine();
         let source = &self.world.machines()[machine];
         if source.is_enrolled() {
-            let files = source.disk.files().clone();
+            let files = source.disk.files.clone();
             self.backups.push(Backup { machine, files });
         }
     }

@@ -4,8 +4,11 @@ use super::{ScheduledEvent, World};
 use crate::network::Copy;
 use crate::underlay::{Realm, Transit};
 use node::{Remote, SocketId};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+/// The multicast group of the nodes on a LAN.
+pub const GROUP: SocketAddr =
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(239, 255, 104, 109)), 41_819);
 /// Number of recent datagrams that are kept for replay.
 const OVERHEARD_MAX: usize = 64;
 /// Maximum number of spare sockets of one machine at a time: those of one port-guessing attempt,
@@ -17,18 +20,15 @@ const EPHEMERAL_PORTS: std::ops::Range<u16> = 32_768..61_000;
 impl World {
     /// Sends a datagram. One with a low TTL is dropped on the way, but routers near the sender
     /// create a flow for it.
-    pub(super) fn transmit(
-        &mut self,
-        machine: usize,
-        remote: Remote,
-        ttl: Option<u8>,
-        bytes: Vec<u8>,
-    ) {
+    pub fn transmit(&mut self, machine: usize, remote: Remote, ttl: Option<u8>, bytes: Vec<u8>) {
         self.check_datagram(machine, &bytes);
         self.note_datagram(machine, "sends", &bytes);
-        let sender = &mut self.machines[machine];
-        sender.activity.datagrams += 1;
-        sender.activity.bytes += bytes.len() as u64;
+        let activity = &mut self.machines[machine].activity;
+        activity.datagrams += 1;
+        activity.bytes += bytes.len() as u64;
+        if self.is_lost_at_tap(machine, remote, ttl, &bytes) {
+            return;
+        }
         let Remote::Udp {
             socket,
             address: to,
@@ -36,7 +36,7 @@ impl World {
         else {
             return;
         };
-        let Some(from) = sender.address_towards(to, socket) else {
+        let Some(from) = self.machines[machine].address_towards(to, socket) else {
             return;
         };
         self.overhear(from, to, &bytes);
@@ -107,30 +107,17 @@ impl World {
         {
             for copy in self.copies(machine, to, realm, bytes) {
                 let bytes = copy.bytes;
-                let is_damaged = copy.is_damaged;
-                self.plan(
-                    copy.after,
-                    ScheduledEvent::Multicast {
-                        to,
-                        from,
-                        bytes,
-                        is_damaged,
-                    },
-                );
+                self.plan(copy.after, ScheduledEvent::Multicast { to, from, bytes });
             }
         }
     }
 
     /// Delivers a multicast datagram to one machine.
-    pub(super) fn deliver_multicast(
-        &mut self,
-        to: usize,
-        from: SocketAddr,
-        bytes: Vec<u8>,
-        is_damaged: bool,
-    ) {
-        self.note_datagram(to, "gets from the group", &bytes);
-        self.arrive(to, Remote::udp(from), bytes, is_damaged);
+    pub fn arrive_from_group(&mut self, machine: usize, from: SocketAddr, bytes: &[u8]) {
+        self.note_datagram(machine, "gets from the group", bytes);
+        if !self.machines[machine].is_suspended {
+            self.with_node(machine, |node, now| node.handle_group(bytes, from, now));
+        }
     }
 
     /// The copies of a datagram that the network delivers into a segment.

@@ -21,7 +21,7 @@ impl World {
         if let Some(what) = self.secrets.found_in(bytes) {
             self.violate(format!("machine {machine} sends {what} in the clear"));
         }
-        if bytes.is_empty() || bytes.len() > DATAGRAM_LENGTH_MAX {
+        if bytes.is_empty() || (bytes.len() > DATAGRAM_LENGTH_MAX && !self.is_scripted) {
             self.violate(format!(
                 "machine {machine} sends a datagram of {} bytes",
                 bytes.len()
@@ -41,7 +41,8 @@ impl World {
         if staged > STAGED_PACKETS_TOTAL_MAX {
             self.violate(format!("machine {machine} keeps {staged} packets"));
         }
-        if session_slots > nodes * PLACES_PER_PEER_MAX {
+        // Scripts also invent nodes.
+        if session_slots > nodes * PLACES_PER_PEER_MAX && !self.is_scripted {
             self.violate(format!(
                 "machine {machine} has {session_slots} places for sessions"
             ));
@@ -80,10 +81,10 @@ impl World {
 
     /// Checks a packet that a machine writes to its TUN: it is unaltered, arrives once, and comes
     /// from the member that owns its source address.
-    pub(super) fn deliver(&mut self, machine: usize, packet: &[u8]) {
+    pub(super) fn write_to_tun(&mut self, machine: usize, packet: &[u8]) {
         let Some(number) = self.packets.number(packet) else {
-            self.violate(format!("machine {machine} gets a packet that nobody sent"));
-            return;
+            self.require_script(machine, "gets a packet");
+            return self.record(machine, |outputs| outputs.tun.push(packet.to_vec()));
         };
         self.trace
             .note(self.at, machine, "is given packet", &number.to_be_bytes());

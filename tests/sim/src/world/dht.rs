@@ -59,6 +59,8 @@ impl World {
         let now = self.now();
         if let Some(session) = &mut self.machines[machine].dht {
             session.handle_request(request, now);
+        } else {
+            self.record(machine, |outputs| outputs.dht.push(request));
         }
     }
 

@@ -1,16 +1,18 @@
 //! The actions of users and operators: set up, start, stop and move machines, send packets, and
 //! give commands.
 
-use super::World;
+use super::{ScheduledEvent, World};
 use crate::machine::{Joining, Machine, MachineState, Up};
 use crate::packets::Sent;
 use crate::underlay::Realm;
 use node::limits::JOINER_DHT_AFTER;
 use node::state::StateFile;
-use node::{Carriers, CommandError, Identity, InviteRequest, Joiner, Node, Remote, SocketId, View};
+use node::{
+    Carriers, CommandError, Identity, InviteRequest, Joiner, Node, Params, Remote, SocketId, View,
+};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use wire::{Invite, Name, NodeId};
 
 /// The IP version of an inner packet.
@@ -50,6 +52,17 @@ impl World {
         addresses: Vec<SocketAddr>,
     ) -> usize {
         let identity = Identity::generate(self.random.bytes());
+        self.add_machine_as(identity, realm, name, addresses)
+    }
+
+    /// Like [`World::add_machine_in`], with given keys.
+    pub fn add_machine_as(
+        &mut self,
+        identity: Identity,
+        realm: Realm,
+        name: Name,
+        addresses: Vec<SocketAddr>,
+    ) -> usize {
         self.secrets
             .add("a node's signing key", &identity.signing.to_bytes());
         self.secrets
@@ -105,11 +118,21 @@ impl World {
 
     /// Starts the daemon of an enrolled machine from the files on its disk.
     pub fn start(&mut self, machine: usize) {
-        self.start_node(machine, None);
+        self.start_node(machine, None, |_| {});
+    }
+
+    /// Like [`World::start`], for a modified daemon that changes what it has read.
+    pub fn start_modified(&mut self, machine: usize, modify: impl FnOnce(&mut Params)) {
+        self.start_node(machine, None, modify);
     }
 
     /// `punched` is the issuer, and the path to it that the enrolment has just opened.
-    pub(super) fn start_node(&mut self, machine: usize, punched: Option<(NodeId, Remote)>) {
+    pub(super) fn start_node(
+        &mut self,
+        machine: usize,
+        punched: Option<(NodeId, Remote)>,
+        modify: impl FnOnce(&mut Params),
+    ) {
         if self.is_up(machine) || !self.machines[machine].is_enrolled() {
             return;
         }
@@ -125,7 +148,9 @@ impl World {
         started.disk.went_well.clear();
         started.believed.clone_from(&started.addresses);
         let candidates = started.candidates();
-        let mut node = Node::new(started.params(seed, unix_s), now);
+        let mut params = started.params(seed, unix_s);
+        modify(&mut params);
+        let mut node = Node::new(params, now);
         node.peering_mut().handle_sources(started.sources());
         node.peering_mut().handle_candidates(candidates, now);
         if self.mainline.is_some() {
@@ -216,6 +241,23 @@ impl World {
         }
     }
 
+    /// Lets a suspended machine go on, as if only its daemon had been paused: its Node is not told.
+    pub fn unpause(&mut self, machine: usize) {
+        let now = self.now();
+        let paused = &mut self.machines[machine];
+        if std::mem::take(&mut paused.is_suspended) && paused.wake.is_none() {
+            paused.wake = Some(now);
+            let incarnation = paused.incarnation;
+            self.plan(
+                Duration::ZERO,
+                ScheduledEvent::Wake {
+                    machine,
+                    incarnation,
+                },
+            );
+        }
+    }
+
     /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has
     /// assigned another port.
     pub fn roam(&mut self, machine: usize, addresses: Vec<SocketAddr>, notices: bool) {
@@ -242,11 +284,39 @@ impl World {
         self.roam(machine, addresses, true);
     }
 
+    /// Passes an input to the Node of a machine, and carries out its outputs; `None` if it does not
+    /// run.
+    pub fn with_node<T>(
+        &mut self,
+        machine: usize,
+        input: impl FnOnce(&mut Node, Instant) -> T,
+    ) -> Option<T> {
+        let now = self.now();
+        let result = input(&mut self.machines[machine].up()?.node, now);
+        self.drive(machine);
+        Some(result)
+    }
+
+    /// Like [`World::with_node`], for a machine that enrols.
+    pub fn with_joiner<T>(
+        &mut self,
+        machine: usize,
+        input: impl FnOnce(&mut Joiner, Instant) -> T,
+    ) -> Option<T> {
+        let now = self.now();
+        let MachineState::Joining(joining) = &mut self.machines[machine].state else {
+            return None;
+        };
+        let result = input(&mut joining.joiner, now);
+        self.drive(machine);
+        Some(result)
+    }
+
     /// Runs a command on the Node of a machine; `None` if it does not run.
     pub fn command<T>(
         &mut self,
         machine: usize,
-        command: impl FnOnce(&mut Node, std::time::Instant) -> Result<T, CommandError>,
+        command: impl FnOnce(&mut Node, Instant) -> Result<T, CommandError>,
     ) -> Option<Result<T, CommandError>> {
         let now = self.now();
         let result = command(&mut self.machines[machine].up()?.node, now);
@@ -290,31 +360,39 @@ impl World {
 
     /// Starts to enrol a machine that is off.
     pub fn join(&mut self, machine: usize, invite: &Invite) {
+        self.start_joiner(machine, invite, true);
+    }
+
+    /// Like [`World::join`], but the machine is off again when it has its credentials.
+    pub fn enrol(&mut self, machine: usize, invite: &Invite) {
+        self.start_joiner(machine, invite, false);
+    }
+
+    fn start_joiner(&mut self, machine: usize, invite: &Invite, starts_node: bool) {
         let seed = self.random.bytes();
         let now = self.now();
         let joiner = &mut self.machines[machine];
         let identity = joiner.identity.clone();
         let name = joiner.name.clone();
-        let state = Joiner::new(invite.clone(), identity, name, false, seed, now);
+        let state = Joiner::new(
+            invite.clone(),
+            identity,
+            name,
+            joiner.requires_name,
+            seed,
+            now,
+        );
         joiner.incarnation += 1;
         joiner.wake = None;
         joiner.joined = None;
         joiner.state = MachineState::Joining(Box::new(Joining {
             joiner: state,
             invite: invite.clone(),
-            starts_node: true,
+            starts_node,
             dht_at: self.mainline.as_ref().map(|_| now + JOINER_DHT_AFTER),
         }));
         self.trace.note(self.at, machine, "wants to join", &[]);
         self.drive(machine);
-    }
-
-    /// Like [`World::join`], but the machine is off again when it has its credentials.
-    pub fn enrol(&mut self, machine: usize, invite: &Invite) {
-        self.join(machine, invite);
-        if let MachineState::Joining(joining) = &mut self.machines[machine].state {
-            joining.starts_node = false;
-        }
     }
 
     /// The status of a machine's Node; `None` if it does not run.
@@ -421,11 +499,11 @@ impl World {
         self.packets.enter(sent, is_tcp, &filling)
     }
 
-    /// Delivers a datagram from an unknown address to a machine.
-    pub fn inject(&mut self, machine: usize, from: SocketAddr, bytes: Vec<u8>) {
+    /// Delivers a datagram from any address to a machine, at once.
+    pub fn inject(&mut self, machine: usize, from: Remote, bytes: Vec<u8>) {
         self.trace
             .note(self.at, machine, "gets a stranger's", &bytes);
-        self.arrive(machine, Remote::udp(from), bytes, false);
+        self.arrive(machine, from, bytes, false);
     }
 
     /// A random recent datagram: source, destination and content.

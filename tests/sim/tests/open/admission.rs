@@ -115,7 +115,8 @@ fn a_flood_with_the_link_does_not_block_a_joiner_that_does_the_work() {
                 &random.vector(FIRST_BODY_LENGTH),
                 &link.mac_key(),
             );
-            world.inject(FOUNDER, SocketAddr::from((random.bytes::<4>(), 9)), first);
+            let from = node::Remote::udp((random.bytes::<4>(), 9).into());
+            world.inject(FOUNDER, from, first);
         }
         if round == 30 {
             world.join(joiner, &link);

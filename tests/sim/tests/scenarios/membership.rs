@@ -172,7 +172,7 @@ fn a_live_session_ends_even_if_the_peer_is_unaware_of_its_revocation() {
         .unwrap();
     let packets = [Family::V4, Family::V6].map(|family| world.send(2, 1, family).unwrap());
     world.run_for(2 * SECOND).unwrap();
-    assert_eq!(world.machines()[2].pings, (0, 1));
+    assert!(matches!(world.machines()[2].outputs.pings[..], [(_, None)]));
     assert!(
         packets
             .iter()

@@ -330,7 +330,7 @@ fn an_old_disk_does_not_revive_a_name_on_up_to_date_nodes() {
     // Wait until everything is written, because a malicious member will present these old files
     // again.
     world.run_for(40 * SECOND).unwrap();
-    let old = world.machines()[2].disk.files().clone();
+    let old = world.machines()[2].disk.files.clone();
     world.unpublish(1, &web(), None).unwrap().unwrap();
     assert!(
         world

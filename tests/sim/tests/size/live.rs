@@ -105,9 +105,9 @@ impl Company {
     }
 
     fn start_with_ledger(&mut self, machine: usize) {
-        let ledger = self.world.machines()[FOUNDER].disk.files()[&StateFile::Ledger].clone();
+        let ledger = self.world.machines()[FOUNDER].disk.files[&StateFile::Ledger].clone();
         let disk = &mut self.world.machine_mut(machine).disk;
-        let mut files = disk.files().clone();
+        let mut files = disk.files.clone();
         files.insert(StateFile::Ledger, ledger);
         disk.restore(files);
 

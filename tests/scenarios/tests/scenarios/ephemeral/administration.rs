@@ -43,8 +43,8 @@ fn a_new_name_and_new_tags_last_as_long_as_the_machine() {
     lab.run(2 * LEASE);
     lab.restart(1);
     lab.run(5 * SECOND);
-    let claims = lab.machines[1]
-        .node
+    let claims = lab
+        .node(1)
         .membership()
         .members()
         .credentials(&lab.id(2))
@@ -67,7 +67,7 @@ fn the_log_shows_its_admission_and_the_commands_about_it() {
     .unwrap();
     lab.run(5 * SECOND);
     let read = |lab: &Lab| {
-        let mut log = lab.machines[1].node.membership().log().unwrap();
+        let mut log = lab.node(1).membership().log().unwrap();
         log.retain_machine("ci", None);
         log
     };
@@ -91,7 +91,7 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
         },
         "ci",
     );
-    lab.machines[runner].is_up = false;
+    lab.pause(runner);
     lab.command(0, |node, now| node.access_mut().tag("ci", vec![], now))
         .unwrap();
     lab.command(0, |node, now| {
@@ -100,7 +100,7 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
     })
     .unwrap();
     lab.run(2 * LEASE);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     lab.restart(1);
     assert!(!knows(&lab, 1, runner));
 
@@ -109,8 +109,7 @@ fn it_cannot_return_with_a_tag_that_was_removed() {
         lab.run(Duration::from_millis(1));
     }
     assert_eq!(
-        lab.machines[1]
-            .node
+        lab.node(1)
             .membership()
             .members()
             .credentials(&lab.id(runner))
@@ -132,7 +131,7 @@ fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
             },
             "ci",
         );
-        lab.machines[runner].is_up = false;
+        lab.pause(runner);
         lab.command(1, |node, now| node.access_mut().tag("ci", vec![], now))
             .unwrap();
         lab.run(pause);
@@ -142,8 +141,7 @@ fn the_removal_of_a_tag_outlasts_the_admin_that_removed_it() {
         lab.restart(runner);
         lab.run(MINUTE);
         assert_eq!(
-            lab.machines[2]
-                .node
+            lab.node(2)
                 .membership()
                 .members()
                 .credentials(&lab.id(runner))

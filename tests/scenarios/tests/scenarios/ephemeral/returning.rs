@@ -6,14 +6,14 @@ use wire::GuestKey;
 
 /// Cuts `ci` off until the others have removed it.
 fn cut_off(lab: &mut Lab) {
-    let alone = lab.machines[2].remote;
-    lab.lose = Box::new(move |flight| flight.from == alone || flight.to == alone);
+    let alone = lab.remote(2);
+    lab.lose(move |flight| flight.from == alone || flight.to == alone);
     lab.run(LEASE + MINUTE);
     assert!(!knows(lab, 0, 2) && !knows(lab, 1, 2));
 }
 
 fn heal(lab: &mut Lab) {
-    lab.lose = Box::new(|_| false);
+    lab.lose(|_| false);
     lab.run(2 * MINUTE);
 }
 
@@ -23,7 +23,7 @@ fn it_keeps_its_name_and_address_if_they_are_still_free() {
         let mut lab = lab_with_runner();
         let before = lab.view(2).own;
         cut_off(&mut lab);
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         if restarts {
             shut_down(&mut lab, 2);
             lab.run(120 * MINUTE);
@@ -44,18 +44,13 @@ fn a_quick_restart_goes_unnoticed() {
     lab.restart(2);
     lab.run(MINUTE);
     assert!(
-        !lab.machines[1]
+        !lab[1]
+            .outputs
             .events
             .iter()
             .any(|event| matches!(event, Event::Vanished(..)))
     );
-    assert!(
-        lab.machines[1]
-            .node
-            .components()
-            .directory
-            .has_lease(lab.id(2))
-    );
+    assert!(lab.node(1).components().directory.has_lease(lab.id(2)));
 }
 
 #[test]
@@ -70,13 +65,13 @@ fn it_never_takes_back_what_another_machine_has_got() {
             ..any_member()
         };
         let next = join(&mut lab, &request, "ci");
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         publish(&mut lab, next, web()).unwrap();
         lab.run(15 * SECOND);
         heal(&mut lab);
         assert!(lab.connected(1, 2));
         assert_eq!(
-            lab.machines[1].node.membership().select("ci").unwrap().node,
+            lab.node(1).membership().select("ci").unwrap().node,
             lab.id(next)
         );
         assert_eq!(seen(&lab, 1), Some((lab.id(next), vec![lab.id(next)])));
@@ -161,9 +156,9 @@ fn it_does_not_take_addresses_from_guests() {
             block.contains(&claims.ipv4.addr()) || claims.guest_blocks().any(|own| own == block)
         };
         assert!(overlaps(&before), "{block}");
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         heal(&mut lab);
-        let members = lab.machines[1].node.membership().members();
+        let members = lab.node(1).membership().members();
         let mut owners = members.owners_within(members.range().into());
         assert!(
             owners
@@ -196,7 +191,7 @@ fn a_provisional_one_does_not_take_its_name_back_either() {
             },
         );
         lab.run(SECOND);
-        lab.machines[0].is_up = false;
+        lab.pause(0);
         let join_provisionally = |lab: &mut Lab| {
             let applicant = lab.apply(&invite, "ci");
             lab.run(30 * SECOND);
@@ -213,7 +208,7 @@ fn a_provisional_one_does_not_take_its_name_back_either() {
         lab.restart(first);
         lab.run(MINUTE);
         assert_eq!(
-            lab.machines[1].node.membership().select("ci").unwrap().node,
+            lab.node(1).membership().select("ci").unwrap().node,
             lab.id(next)
         );
 

@@ -50,8 +50,8 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_refused() {
             },
         );
         lab.run(SECOND);
-        lab.machines[FORMER].is_up = false;
-        lab.machines[UNAWARE].is_up = case != "provisional";
+        lab.pause(FORMER);
+        lab.set_paused(UNAWARE, !(case != "provisional"));
         let invite = through(&lab, MEMBER, &invite);
         let puppet = join(&mut lab, &invite, "puppet");
         lab.restart(UNAWARE);
@@ -59,7 +59,7 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_refused() {
         assert!(!lab.view(puppet).own.roles.is_provisional, "{case}");
         // An ephemeral machine can hide until all have forgotten it.
         lab.command(puppet, |node, now| node.close(now));
-        lab.machines[puppet].is_up = false;
+        lab.pause(puppet);
         lab.run(30 * SECOND);
         heal(&mut lab);
         lab.restart(puppet);
@@ -80,7 +80,7 @@ fn a_new_name_from_another_admin_saves_no_machine_that_a_former_admin_has_admitt
     })
     .unwrap();
     lab.run(120 * SECOND);
-    lab.machines[FORMER].is_up = false;
+    lab.pause(FORMER);
     for (at, wish) in [(MEMBER, "c"), (honest, "nas"), (puppet, "harmless")] {
         lab.command(at, |node, now| {
             node.membership_mut().rename(None, name(wish), now)
@@ -105,7 +105,7 @@ fn join_on_its_word(lab: &mut Lab, is_ephemeral: bool) -> usize {
         },
     );
     lab.run(SECOND);
-    lab.machines[FORMER].is_up = false;
+    lab.pause(FORMER);
     partition(lab, &[0]);
     let invite = through(lab, UNAWARE, &invite);
     join(lab, &invite, "nas")

@@ -24,7 +24,7 @@ struct MadeInvite {
 }
 
 fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
-    let members = lab.machines[0].node.membership().members();
+    let members = lab.node(0).membership().members();
     let invite = members.invite(&invite.id).unwrap();
     MadeInvite {
         maker: members.admin_credential(invite.maker).unwrap(),
@@ -33,7 +33,7 @@ fn made(lab: &Lab, invite: &Invite) -> MadeInvite {
 }
 
 fn entry_of(lab: &Lab, invite: &Invite) -> wire::EntryId {
-    let members = lab.machines[0].node.membership().members();
+    let members = lab.node(0).membership().members();
     members.invite(&invite.id).unwrap().entry
 }
 
@@ -97,14 +97,14 @@ fn respond(
     lie: impl Fn(&[u8]) -> Option<Answer>,
 ) -> usize {
     let mac_key = invite.mac_key();
-    let evil = lab.machines[EVIL].identity();
-    let address = lab.machines[EVIL].remote;
+    let evil = lab[EVIL].identity.clone();
+    let address = lab.remote(EVIL);
     let noise = Noise::enrolment(&evil.noise, &invite.network, &invite.id, psk);
-    let end = lab.now + JOIN_TIME;
+    let end = lab.now() + JOIN_TIME;
     let mut seen = 0;
     let mut requests = 0;
-    while lab.now < end && lab.applicants[applicant].outcome.is_none() {
-        let Some(flight) = lab.sent.get(seen).cloned() else {
+    while lab.now() < end && lab[applicant].joined.is_none() {
+        let Some(flight) = lab.sent().get(seen).cloned() else {
             lab.run(SECOND / 200);
             continue;
         };
@@ -112,7 +112,7 @@ fn respond(
         let Some(Datagram::Enrolment(message)) = Datagram::parse(&flight.bytes) else {
             continue;
         };
-        if flight.to != address || flight.from != lab.applicants[applicant].remote {
+        if flight.to != address || flight.from != lab.remote(applicant) {
             continue;
         }
         let (first, third) = message.body.split_at(FIRST_LENGTH);
@@ -184,8 +184,8 @@ fn publish(lab: &mut Lab, (identity, chain): &(Identity, Chain)) {
 
 fn inject(lab: &mut Lab, record: &[u8]) {
     let evil = lab.id(EVIL);
-    for at in (0..lab.machines.len()).filter(|at| *at != EVIL) {
-        if lab.machines[at].is_up {
+    for at in (0..lab.machines().len()).filter(|at| *at != EVIL) {
+        if lab[at].is_up() && !lab[at].is_suspended() {
             lab.command(at, |node, now| {
                 node.consume_record(record, None, Some(evil), now)
             });
@@ -199,7 +199,7 @@ fn inject(lab: &mut Lab, record: &[u8]) {
 fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> Invite {
     let model = lab.invite(EVIL, &any_member());
     lab.run(SECOND);
-    lab.machines[EVIL].is_up = false;
+    lab.pause(EVIL);
     let terms = made(lab, &model).terms;
     let invite = Invite {
         id: wire::InviteId([7; 16]),
@@ -212,7 +212,7 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
         replaces,
         ..terms.terms().clone()
     };
-    let terms = terms.sign(&invite.network, &lab.machines[EVIL].identity.signing);
+    let terms = terms.sign(&invite.network, &lab[EVIL].identity.signing);
     decide(lab, Decision::Invite(terms.bytes().to_vec().into()));
 
     let note = InviteNote {
@@ -224,13 +224,13 @@ fn make_up(lab: &mut Lab, role: InviteRole, replaces: Option<wire::NodeId>) -> I
         by: lab.id(EVIL),
         note,
     };
-    let record = content.sign(1, lab.unix_s(), &lab.machines[EVIL].identity.signing, None);
+    let record = content.sign(1, lab.unix_s(), &lab[EVIL].identity.signing, None);
     inject(lab, record.unwrap().bytes());
     through(lab, 0, &invite)
 }
 
 fn is_accepted(lab: &Lab, at: usize, chain: &Chain) -> bool {
-    let node = &lab.machines[at].node;
+    let node = lab.node(at);
     let has_session = node
         .components()
         .membership
@@ -259,7 +259,7 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
         let mut lab = Lab::with(&["evil", "c"]);
         let invite = invite_and_sleep(&mut lab, &any_member());
         let made = made(&lab, &invite);
-        lab.machines[EVIL].is_up = false;
+        lab.pause(EVIL);
         let offer = Offer {
             maker: made.maker.encode().into(),
             terms: made.terms.bytes().to_vec().into(),
@@ -304,8 +304,7 @@ fn a_hostile_responder_cannot_keep_a_joiner_from_an_honest_one() {
             lab.run(60 * SECOND);
         }
         lab.run(3 * SECOND);
-        let [ours, theirs] =
-            [nas, 2].map(|at| lab.machines[at].node.components().membership.commitment());
+        let [ours, theirs] = [nas, 2].map(|at| lab.node(at).components().membership.commitment());
         assert_eq!(ours, theirs, "false {lie}");
         assert!(
             lab.connected(nas, 2) && lab.view(nas).own.name == name("nas"),
@@ -335,8 +334,8 @@ fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
     let proof = InviteProof::sign(&invite, &victim.node(), &victim.noise_key());
     let puppet = Identity::generate([51; 32]);
     let from = Remote::udp(([198, 51, 100, 1], 9).into());
-    lab.machines[0].is_up = true;
-    lab.lose = Box::new(|_| true);
+    lab.unpause(0);
+    lab.lose(|_| true);
     for (at, claimed) in [(0, &puppet), (2, &puppet), (2, &victim)] {
         lab.run(60 * SECOND);
         let noise = Noise::enrolment(
@@ -353,14 +352,14 @@ fn a_member_cannot_use_an_invite_with_its_record_or_with_a_joiners_proof() {
         let conversation = Routing::AdminsOnly.conversation(&first);
         let ask = |lab: &mut Lab, stage, body: &[u8]| {
             let bytes = write_enrolment(stage, &invite.id, conversation, body, &mac_key);
-            let before = lab.sent.len();
+            let before = lab.sent().len();
             lab.arrive(&Flight {
                 from,
-                to: lab.machines[at].remote,
+                to: lab.remote(at),
                 bytes,
                 ttl: None,
             });
-            lab.sent[before..]
+            lab.sent()[before..]
                 .iter()
                 .find(|flight| flight.to == from)
                 .cloned()
@@ -410,7 +409,7 @@ fn a_holder_and_a_member_together_get_no_more_uses_and_displace_no_confirmed_mac
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = lab.invite(0, &with_uses(Some(2)));
     let honest = join(&mut lab, &invite, "honest");
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let forged =
         [1, 2, 3].map(|n| forge(&lab, &invite, 50 + n, &format!("x{n}"), 50 + n, n.into()));
     for join in forged.iter().rev() {
@@ -475,7 +474,7 @@ fn an_admin_closes_an_expired_invite_against_backdating() {
         },
     );
     lab.run(90 * SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     assert_eq!(state(&lab, 2, &invite), (InviteState::Expired, 0));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Expired);
     let join = forge(&lab, &invite, 50, "x", 50, invite.expires_s - 5);
@@ -522,11 +521,11 @@ fn a_new_admin_believes_only_the_issuer() {
             ..any_member()
         },
     );
-    lab.machines[EVIL].is_up = false;
+    lab.pause(EVIL);
     let applicant = lab.apply(&invite, "nas");
-    let joiner = lab.identity_of(applicant);
+    let joiner = lab[applicant].identity.clone();
     // A member finds this chain in the records once the issuer has signed it.
-    let founder = &lab.machines[0].node.membership().members().network();
+    let founder = &lab.node(0).membership().members().network();
     let claims = claims_like(&founder.chain, &joiner);
     let chain = Chain::of_root(
         claims,
@@ -543,19 +542,18 @@ fn a_new_admin_believes_only_the_issuer() {
 fn another_holder_of_the_invite_cannot_pose_as_its_issuer() {
     let mut lab = Lab::with(&["evil", "c"]);
     let invite = invite_and_sleep(&mut lab, &any_member());
-    lab.machines[EVIL].is_up = false;
-    lab.machines[2].is_up = false;
+    lab.pause(EVIL);
+    lab.pause(2);
     let applicant = lab.apply(&invite, "nas");
-    let joiner = lab.identity_of(applicant);
+    let joiner = lab[applicant].identity.clone();
 
     // The issuer has signed this credential, but its answer was dropped.
-    let issuer = &lab.machines[0];
-    let claims = claims_like(&lab.machines[2].network().chain, &joiner);
+    let claims = claims_like(&lab.network(2).chain, &joiner);
     let binding = joiner.binding(&invite.network);
-    let signed = issuer
-        .network()
+    let signed = lab
+        .network(0)
         .chain
-        .extend(claims, binding, &issuer.identity().signing);
+        .extend(claims, binding, &lab[0].identity.signing);
     let chain = signed.unwrap();
 
     let requests = respond(&mut lab, &invite, applicant, (invite.psk(), b""), |_| {
@@ -585,7 +583,7 @@ fn a_made_up_use_removes_nobody() {
     lab.run(5 * SECOND);
     let invite = make_up(&mut lab, InviteRole::Member, None);
     let (_, stranger) = forge(&lab, &invite, 50, "x", 50, 1);
-    let [of_admin, of_member] = [admin, 2].map(|at| lab.machines[at].network().chain.clone());
+    let [of_admin, of_member] = [admin, 2].map(|at| lab.network(at).chain.clone());
     for chain in [stranger, of_admin, of_member] {
         let decision = made_up_use(&lab, &invite, &chain);
         decide(&mut lab, decision);

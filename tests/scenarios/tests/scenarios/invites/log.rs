@@ -26,7 +26,7 @@ fn history(lab: &Lab, machines: &[usize], invite: &Invite) -> Vec<String> {
 /// Moves all clocks to this many seconds after the expiry of an invite.
 fn outlive(lab: &mut Lab, invite: &Invite, after_s: u64) {
     let ahead_s = invite.expires_s + after_s - lab.unix_s();
-    (0..lab.machines.len()).for_each(|at| lab.set_clock(at, ahead_s as i64));
+    (0..lab.machines().len()).for_each(|at| lab.set_clock(at, ahead_s as i64));
     lab.run(JOIN_TIME);
 }
 

@@ -23,7 +23,7 @@ pub(super) fn set_rules(lab: &mut Lab, rules: &str) {
 }
 
 fn may_host(lab: &Lab, at: usize, other: usize) -> bool {
-    let table = lab.machines[at].node.access().policy_table();
+    let table = lab.node(at).access().policy_table();
     let machine = table.position_of(lab.id(other)).unwrap();
     table
         .grants(machine)
@@ -109,7 +109,7 @@ fn a_joiner_gets_the_secret_of_an_epoch_that_began_after_the_invite() {
     lab.command(0, |node, now| node.membership_mut().revoke("c", now))
         .unwrap();
     lab.run(5 * SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let d = join(&mut lab, &invite, "d");
     assert!(lab.view(d).epoch == 2 && lab.connected(d, 1));
 }
@@ -155,7 +155,7 @@ fn a_cancellation_in_another_partition_ends_a_provisional_membership() {
     lab.run(SECOND);
     partition(&mut lab, &[1]);
     cancel(&mut lab, 0, &invite);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let with_b = through(&lab, 1, &invite);
     let d = join(&mut lab, &with_b, "d");
     heal(&mut lab);
@@ -192,10 +192,7 @@ fn a_network_switches_provisional_admission_off_and_on() {
     })
     .unwrap();
     let invite = invite_and_sleep(&mut lab, &any_member());
-    assert_eq!(
-        lab.machines[1].node.membership().allows_provisional(),
-        Ok(false)
-    );
+    assert_eq!(lab.node(1).membership().allows_provisional(), Ok(false));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::NeedsAdmin);
     wake(&mut lab);
     lab.command(0, |node, now| {
@@ -203,7 +200,7 @@ fn a_network_switches_provisional_admission_off_and_on() {
     })
     .unwrap();
     lab.run(SECOND);
-    lab.machines[0].is_up = false;
+    lab.pause(0);
     let c = join(&mut lab, &invite, "c");
     lab.send(1, c, b"hello");
     lab.run(SECOND);
@@ -218,7 +215,7 @@ fn a_provisional_member_leaves_and_keeps_its_use() {
     lab.command(c, |node, now| node.membership_mut().leave(false, now))
         .unwrap();
     lab.run(SECOND);
-    lab.machines[c].is_up = false;
+    lab.pause(c);
     assert!(!is_member(&lab, 1, c));
     assert_eq!(refusal(&mut lab, &invite), EnrolmentRefusal::Used);
     wake(&mut lab);
@@ -238,12 +235,12 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     );
     let before = held(&lab, 0);
     for number in 0..6 {
-        lab.machines[0].is_up = number < 3;
+        lab.set_paused(0, !(number < 3));
         let runner = join(&mut lab, &invite, "ci");
         assert!(lab.connected(runner, 1) && lab.view(runner).own.roles.is_ephemeral);
         assert_eq!(is_provisional(&lab, runner), number >= 3);
         lab.command(runner, |node, now| node.close(now));
-        lab.machines[runner].is_up = false;
+        lab.pause(runner);
         lab.run(30 * SECOND);
         assert!(lab.peer(1, runner).is_none(), "runner {number}");
     }
@@ -257,7 +254,8 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
         ((InviteState::Open, 4), before)
     );
     assert!(
-        !lab.machines[1]
+        !lab[1]
+            .outputs
             .events
             .iter()
             .any(|event| matches!(event, Event::Epoch(_)))

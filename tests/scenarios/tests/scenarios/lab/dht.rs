@@ -23,14 +23,19 @@ pub(crate) fn entered() -> DhtState {
     }
 }
 
-/// Passes a DHT event to a machine.
+/// Passes a DHT event to the Node or the Joiner of a machine.
 pub(crate) fn tell(lab: &mut Lab, at: usize, event: DhtEvent) {
-    lab.command(at, |node, now| node.handle_dht(event, now));
+    if lab[at].is_up() {
+        lab.command(at, |node, now| node.handle_dht(event, now));
+    } else {
+        lab.world
+            .with_joiner(at, |joiner, now| joiner.handle_dht(event, now));
+    }
 }
 
 /// Connects all machines to the DHT, with no other carrier.
 pub(crate) fn enter_dht(lab: &mut Lab) {
-    for at in 0..lab.machines.len() {
+    for at in 0..lab.machines().len() {
         let carriers = Carriers {
             lan: false,
             dht: true,
@@ -59,18 +64,10 @@ pub(crate) struct Store {
 impl Store {
     /// Carries out the pending DHT requests.
     fn serve(&mut self, lab: &mut Lab) {
-        for at in 0..lab.machines.len() {
-            let address = lab.machines[at].remote.address().unwrap();
-            let requests = std::mem::take(&mut lab.machines[at].dht);
-            for event in self.serve_client(requests, address) {
+        for at in 0..lab.machines().len() {
+            let requests = std::mem::take(&mut lab[at].outputs.dht);
+            for event in self.serve_client(requests, lab[at].addresses[0]) {
                 tell(lab, at, event);
-            }
-        }
-        for at in 0..lab.applicants.len() {
-            let address = lab.applicants[at].remote.address().unwrap();
-            let requests = std::mem::take(&mut lab.applicants[at].dht);
-            for event in self.serve_client(requests, address) {
-                lab.ask_applicant(at, |joiner, now| joiner.handle_dht(event, now));
             }
         }
     }

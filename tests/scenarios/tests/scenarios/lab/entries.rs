@@ -26,23 +26,18 @@ pub(crate) fn admission(chain: &Chain) -> Decision {
 impl Lab {
     /// A copy of a machine's ledger.
     pub(crate) fn ledger(&self, at: usize) -> Ledger {
-        self.machines[at]
-            .node
-            .membership()
-            .members()
-            .ledger()
-            .clone()
+        self.node(at).membership().members().ledger().clone()
     }
 
     /// Signs a backdated decision with the keys of machine `by`, on top of any ledger.
     pub(crate) fn forge(&self, by: usize, ledger: &mut Ledger, decision: Decision) -> Vec<Entry> {
-        sign(ledger, decision, &self.machines[by].identity.signing, 1)
+        sign(ledger, decision, &self[by].identity.signing, 1)
     }
 
     /// Like [`Lab::forge`], with the founder's root key.
     pub(crate) fn forge_as_root(&self, ledger: &mut Ledger, decision: Decision) -> Vec<Entry> {
-        let root = self.machines[0].network().root.as_ref().unwrap();
-        sign(ledger, decision, root, 1)
+        let root = self.network(0).root.unwrap();
+        sign(ledger, decision, &root, 1)
     }
 
     /// Gives entries to a machine, as if machine `from` had pushed them.
@@ -64,8 +59,8 @@ impl Lab {
     /// Like [`Lab::forge`], and gives the entries to all other machines that run.
     pub(crate) fn spread(&mut self, by: usize, ledger: &mut Ledger, decision: Decision) {
         let entries = self.forge(by, ledger, decision);
-        for to in 0..self.machines.len() {
-            if to != by && self.machines[to].is_up {
+        for to in 0..self.machines().len() {
+            if to != by && !self[to].is_suspended() {
                 self.deliver(by, to, &entries);
             }
         }

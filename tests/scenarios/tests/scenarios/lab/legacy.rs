@@ -1,14 +1,11 @@
-//! Networks from before the ledger. The Node does not read proofs, so here each one is an encoded
-//! fact. The crate `migrate` tests the real ones.
+//! Networks from before the ledger, with the proofs of [`sim::legacy`].
 
-use super::{Lab, underlay};
-use crate::lab::machine::Machine;
+use super::Lab;
 use component::state::{self, StateFile};
 use keys::Identity;
 use ledger::{Admission, Inherited, InheritedMachine, InheritedRole, Legacy};
 use membership::state::Network;
-use minicbor::bytes::ByteVec;
-use std::time::Instant;
+use sim::legacy::add_proof;
 use wire::enrolment::Contact;
 use wire::{Chain, Claims, Roles, cbor};
 
@@ -17,38 +14,38 @@ impl Lab {
     /// credentials of all.
     pub(crate) fn converted(names: &[&str]) -> Self {
         let mut lab = Self::new();
-        let founder = lab.machines.remove(0);
-        let root = founder.network.root.clone().unwrap();
-        let mut claims = founder.network.chain.claims().clone();
+        lab.world.kill(0);
+        let mut network = lab.network(0);
+        let mut claims = network.chain.claims().clone();
         claims.roles.needs_ledger = false;
-        let network = Network {
-            chain: Chain::of_root(claims, founder.network.chain.binding(), &root),
-            entries: vec![],
-            ..founder.network
-        };
-
-        lab.add(founder.identity, network, founder.remote, &[]);
+        let root = network.root.as_ref().unwrap();
+        network.chain = Chain::of_root(claims, network.chain.binding(), root);
+        network.entries.clear();
+        lab[0].disk.files.clear();
+        lab.write_network(0, &network);
         for name in names {
             lab.add_old_member(name);
         }
-        let facts: Vec<_> = lab.machines.iter().map(Machine::fact).collect();
-        let contacts: Vec<_> = lab.machines.iter().map(Machine::contact).collect();
-        for machine in &mut lab.machines {
-            machine.is_up = false;
-            let mut others = contacts.clone();
-            others.retain(|contact| contact.node != machine.identity.node());
-            let others = state::encode(&others).to_vec();
-            machine.files = [(StateFile::Contacts, others)].into();
-            machine.inherit(&facts);
+
+        let all = 0..lab.machines().len();
+        let facts = Vec::from_iter(all.clone().map(|at| fact(&lab.network(at).chain)));
+        for at in all.clone() {
+            let others = all.clone().filter(|other| *other != at);
+            let contacts = Vec::from_iter(others.map(|other| lab.contact(other)));
+            lab[at]
+                .disk
+                .files
+                .insert(StateFile::Contacts, state::encode(&contacts).to_vec());
+            lab.inherit(at, &facts);
         }
         lab
     }
 
     fn add_old_member(&mut self, name: &str) {
-        let host = self.machines.len() as u8 + 1;
+        let host = self.machines().len() as u8 + 1;
         let identity = Identity::generate([200 + host; 32]);
-        let founder = &self.machines[0];
-        let own = &founder.network.chain;
+        let founder = self.network(0);
+        let own = &founder.chain;
         let claims = Claims {
             node: identity.node(),
             noise_key: identity.noise_key(),
@@ -61,13 +58,14 @@ impl Lab {
         let binding = identity.binding(&claims.network);
         let network = Network {
             chain: own
-                .extend(claims, binding, &founder.identity.signing)
+                .extend(claims, binding, &self[0].identity.signing)
                 .unwrap(),
             root: None,
-            ..founder.network.clone()
+            ..founder
         };
 
-        self.add(identity, network, underlay(host.into()), &[]);
+        let at = self.add(identity, name, host);
+        self.write_network(at, &network);
     }
 
     /// Starts these machines, and lets them meet.
@@ -75,47 +73,27 @@ impl Lab {
         machines.iter().for_each(|at| self.restart(*at));
         self.run(std::time::Duration::from_secs(20));
     }
-}
 
-impl Machine {
-    /// Its credential as a fact.
-    pub(crate) fn fact(&self) -> Inherited {
-        let chain = &self.network.chain;
-        let claims = chain.claims();
-        Inherited::Machine(InheritedMachine {
-            admission: Admission::of(claims, chain.binding()),
-            role: if claims.roles.admin {
-                InheritedRole::Admin
-            } else {
-                InheritedRole::Member
-            },
-            signer: chain.guarantor(),
-            serial: claims.serial,
-            joined_s: claims.not_before_s,
-            kept_ipv6: None,
-            former_name: None,
-        })
-    }
-
-    fn contact(&self) -> Contact {
+    fn contact(&self, at: usize) -> Contact {
         Contact {
-            node: self.identity.node(),
-            noise_key: self.noise_key(),
-            candidates: self.remote.candidate().into_iter().collect(),
+            node: self.id(at),
+            noise_key: self[at].identity.noise_key(),
+            candidates: self.remote(at).candidate().into_iter().collect(),
         }
     }
 
-    /// Changes its legacy on disk.
-    pub(crate) fn edit_legacy(&mut self, edit: impl FnOnce(&mut Legacy)) {
-        let stored = self.files.get(&StateFile::Legacy);
+    /// Changes the legacy on a machine's disk.
+    pub(crate) fn edit_legacy(&mut self, at: usize, edit: impl FnOnce(&mut Legacy)) {
+        let files = &mut self[at].disk.files;
+        let stored = files.get(&StateFile::Legacy);
         let mut legacy = stored.map_or_else(Legacy::default, |it| cbor::decode(it).unwrap());
         edit(&mut legacy);
-        self.files.insert(StateFile::Legacy, cbor::encode(&legacy));
+        files.insert(StateFile::Legacy, cbor::encode(&legacy));
     }
 
-    /// Adds facts to its own converted state.
-    pub(crate) fn inherit(&mut self, facts: &[Inherited]) {
-        self.edit_legacy(|legacy| {
+    /// Adds facts to a machine's converted state.
+    pub(crate) fn inherit(&mut self, at: usize, facts: &[Inherited]) {
+        self.edit_legacy(at, |legacy| {
             for fact in facts {
                 add_proof(legacy, cbor::encode(fact).into());
                 if let Inherited::RevokedKeys(node) = fact {
@@ -124,22 +102,22 @@ impl Machine {
             }
         });
     }
-
-    pub(super) fn verify_proofs(&mut self, proofs: &[ByteVec], now: Instant) {
-        let extend = |known: &Legacy, _: &_| {
-            let mut legacy = known.clone();
-            proofs
-                .iter()
-                .for_each(|it| add_proof(&mut legacy, it.clone()));
-            (legacy != *known).then_some(legacy)
-        };
-        self.node.membership_mut().extend_legacy(extend, now);
-    }
 }
 
-fn add_proof(legacy: &mut Legacy, proof: ByteVec) {
-    if let Err(at) = legacy.proofs.binary_search(&proof) {
-        legacy.facts.insert(at, cbor::decode(&proof).unwrap());
-        legacy.proofs.insert(at, proof);
-    }
+/// A credential as a fact.
+pub(crate) fn fact(chain: &Chain) -> Inherited {
+    let claims = chain.claims();
+    Inherited::Machine(InheritedMachine {
+        admission: Admission::of(claims, chain.binding()),
+        role: if claims.roles.admin {
+            InheritedRole::Admin
+        } else {
+            InheritedRole::Member
+        },
+        signer: chain.guarantor(),
+        serial: claims.serial,
+        joined_s: claims.not_before_s,
+        kept_ipv6: None,
+        former_name: None,
+    })
 }

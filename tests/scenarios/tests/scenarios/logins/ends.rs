@@ -86,7 +86,7 @@ fn members_keep_working_while_all_admins_are_off() {
     let mut company = Company::new();
     let laptop = company.log_in("1").unwrap();
     for admin in [A, B] {
-        company.lab.machines[admin].is_up = false;
+        company.lab.pause(admin);
     }
     company.run(PERIOD + 2 * CHECK);
     assert!(company.has_access(laptop));
@@ -121,13 +121,13 @@ fn the_only_admin_renews_the_login_of_its_own_user() {
             node.users_mut().assign("a", Some(name("ana")), now)
         })
         .unwrap();
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     company.run(PERIOD + AFTER_CHECK);
     assert!(!company.has_access(laptop));
 
-    company.lab.lose = Box::new(|_| true);
+    company.lab.lose(|_| true);
     company.renew(A, "1").unwrap();
-    company.lab.lose = Box::new(|_| false);
+    company.lab.lose(|_| false);
     company.run(AFTER_CHECK);
     assert!(company.has_access(laptop));
 }
@@ -149,7 +149,7 @@ fn no_refresh_token_goes_to_another_provider() {
 
     company.lab.run(AFTER_CHECK);
     for admin in [A, B] {
-        let mut logins = company.lab.machines[admin].node.users_mut();
+        let mut logins = company.lab.node_mut(admin).users_mut();
         let mut tasks = std::iter::from_fn(|| logins.poll_task());
         assert!(tasks.all(|task| matches!(task.work, LoginWork::Probe(_))));
     }
@@ -158,16 +158,16 @@ fn no_refresh_token_goes_to_another_provider() {
 #[test]
 fn a_renewal_through_an_admin_that_then_goes_away_evades_no_check() {
     let mut company = Company::new();
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     let laptop = company.log_in("1").unwrap();
     company.restart(B);
     company.run(10 * SECOND);
 
-    company.lab.machines[A].is_up = false;
+    company.lab.pause(A);
     company.renew(laptop, "1").unwrap();
     company.restart(A);
     company.run(AFTER_CHECK);
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     company.run(4 * CHECK);
     assert!(company.has_access(laptop));
 
@@ -179,11 +179,11 @@ fn a_renewal_through_an_admin_that_then_goes_away_evades_no_check() {
 #[test]
 fn an_admin_that_has_lost_a_refresh_token_says_so() {
     let mut company = Company::new();
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     let laptop = company.log_in("1").unwrap();
     let is_unchecked = |it: &Problem| matches!(it, Problem::LoginsUnchecked { .. });
 
-    company.lab.machines[A].files.remove(&StateFile::Logins);
+    company.lab[A].disk.files.remove(&StateFile::Logins);
     company.restart(A);
     company.run(AFTER_CHECK);
     assert!(company.has_problem(A, is_unchecked));

@@ -28,7 +28,7 @@ fn a_login_gets_the_account_of_its_name_only_after_an_approval() {
         is_owner: true,
     };
     let check = |company: &Company| {
-        let node = &company.lab.machines[laptop].node;
+        let node = &company.lab.node(laptop);
         (
             node.access().has_ssh_grant(),
             node.users().ssh_server("c", &login).err(),

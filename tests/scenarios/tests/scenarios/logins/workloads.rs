@@ -47,10 +47,7 @@ fn a_token_with_the_required_claims_gives_an_ephemeral_member_with_tags() {
 
     let own = company.lab.view(job).own;
     assert!(own.roles.is_ephemeral);
-    let tags = company.lab.machines[C]
-        .node
-        .access()
-        .tags_of(own.name.as_str());
+    let tags = company.lab.node(C).access().tags_of(own.name.as_str());
     assert_eq!(tags.unwrap(), [name("ci")]);
     assert!(company.has_access(job));
 }
@@ -77,7 +74,7 @@ fn a_replayed_token_is_refused_by_the_other_admin_and_after_a_restart() {
     company.show(&token).unwrap();
 
     for (on, off) in [(A, B), (B, A)] {
-        company.lab.machines[off].is_up = false;
+        company.lab.pause(off);
         company.restart(on);
         company.enter_through(on);
         company.run(5 * SECOND);
@@ -88,7 +85,7 @@ fn a_replayed_token_is_refused_by_the_other_admin_and_after_a_restart() {
 #[test]
 fn later_jobs_add_nothing_to_the_ledger() {
     let mut company = Company::with_workload();
-    company.lab.machines[B].is_up = false;
+    company.lab.pause(B);
     let mut lengths = vec![];
     for job in 0..3 {
         let token = company.token(&format!("project=42 job={job}"), 600);

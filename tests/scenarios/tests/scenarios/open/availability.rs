@@ -43,24 +43,25 @@ fn a_stranger_cannot_make_the_network_look_sharded() {
         }),
     };
     lab.command(1, |node, now| node.send(&to, &lie, now));
-    lab.machines[1].is_up = false;
+    lab.pause(1);
     lab.run(2 * SECOND);
-    assert!(!lab.machines[0].node.components().directory.is_sharded());
+    assert!(!lab.node(0).components().directory.is_sharded());
 }
 
 #[test]
 fn stored_contacts_of_visitors_do_not_lock_newcomers_out() {
     let (mut lab, link) = garden();
     let mut random = Random::new([1; 32]);
-    let noise_key = lab.machines[1].noise_key();
+    let noise_key = lab[1].identity.noise_key();
     let contact = |_| Contact {
         node: NodeId(random.bytes()),
         noise_key,
         candidates: vec![],
     };
     let contacts = state::encode(&(0..UNLISTED_PEERS_MAX).map(contact).collect::<Vec<_>>());
-    lab.machines[1].is_up = false;
-    lab.machines[0]
+    lab.pause(1);
+    lab[0]
+        .disk
         .files
         .insert(StateFile::Contacts, contacts.to_vec());
     lab.restart(0);
@@ -76,7 +77,7 @@ fn a_renewal_between_two_crashes_causes_no_duplicate_address() {
     let (mut lab, link) = garden();
     let [first, second] = [(); 2].map(|()| {
         lab.restart(0);
-        lab.apply_as(lab.machines[1].identity(), &link, "b", false);
+        lab.apply_as(lab[1].identity.clone(), &link, "b", false);
         lab.run(SECOND);
         apply(&mut lab, &link)
     });
@@ -127,14 +128,15 @@ fn a_false_entry_node_in_a_crowded_prefix_cannot_turn_a_joiner_away() {
     for _ in 0..3 {
         apply(&mut lab, &link);
     }
-    let admin = lab.machines[0].remote;
+    let admin = lab.remote(0);
     let joiner = remote([198, 51, 100, 1]);
     let entry_node = remote([203, 0, 113, 1]);
     let crowded = remote([192, 0, 2, 200]);
     let applicant = lab.apply(&link, "d");
-    lab.applicants[applicant].remote = joiner;
+    lab.world
+        .roam(applicant, Vec::from_iter(joiner.address()), false);
     for (from, to) in [(crowded, admin), (entry_node, joiner)].repeat(2) {
-        let bytes = lab.sent.last().unwrap().bytes.clone();
+        let bytes = lab.sent().last().unwrap().bytes.clone();
         lab.arrive(&Flight {
             from,
             to,
@@ -152,11 +154,7 @@ fn one_sender_cannot_use_up_the_budget_for_replies() {
     let passes = |first: &u8| {
         let mut reply = write_enrolment(2, &link.id, 1, &[0; 16], &link.mac_key());
         matches!(
-            inbound(
-                &lab.machines[0].tables,
-                &mut reply,
-                remote([*first, 0, 0, 1])
-            ),
+            inbound(lab.tables(0), &mut reply, remote([*first, 0, 0, 1])),
             Inbound::Slow(..)
         )
     };
@@ -193,6 +191,6 @@ fn an_admin_that_joins_through_a_lent_root_key_gets_a_pool() {
     let second = lab.move_in(applicant);
     lab.run(10 * SECOND);
 
-    let settings = lab.machines[second].node.components().membership.settings();
+    let settings = lab.node(second).components().membership.settings();
     assert!(settings.pools.contains(&lab.id(second)));
 }

@@ -22,8 +22,8 @@ fn net(text: &str) -> IpNet {
 
 /// Lets the admin sign another credential for the member, as in a renewal.
 fn reissue(lab: &mut Lab, change: impl FnOnce(&mut Claims)) {
-    let admin = lab.machines[ADMIN].network().clone();
-    let subject = lab.machines[MEMBER].network().chain.clone();
+    let admin = lab.network(ADMIN);
+    let subject = lab.network(MEMBER).chain.clone();
     let mut claims = subject.claims().clone();
     claims.serial += 1;
     change(&mut claims);
@@ -52,7 +52,7 @@ fn connects(lab: &mut Lab, port: u16) -> bool {
 }
 
 fn allow_everything(lab: &mut Lab) {
-    let policy = lab.machines[ADMIN].node.access().policy().clone();
+    let policy = lab.node(ADMIN).access().policy().clone();
     let files = policy::files::with(
         &policy.files.unwrap(),
         policy::files::RULES,
@@ -64,14 +64,7 @@ fn allow_everything(lab: &mut Lab) {
     })
     .unwrap();
     lab.run(SECOND);
-    assert!(
-        lab.machines[MEMBER]
-            .node
-            .access()
-            .policy()
-            .document
-            .allows_all()
-    );
+    assert!(lab.node(MEMBER).access().policy().document.allows_all());
 }
 
 #[test]
@@ -102,19 +95,19 @@ fn a_policy_cannot_open_ports_that_the_owner_has_not_exposed() {
 #[test]
 fn an_admin_changes_neither_the_range_nor_the_kind_of_a_membership() {
     let (mut lab, _) = garden();
-    let before = lab.machines[MEMBER].node.membership().claims().clone();
+    let before = lab.node(MEMBER).membership().claims().clone();
     reissue(&mut lab, |claims| {
         claims.roles.admission = Admission::Invited
     });
     reissue(&mut lab, |claims| {
         claims.ipv4 = "203.0.113.5/8".parse().unwrap()
     });
-    assert_eq!(*lab.machines[MEMBER].node.membership().claims(), before);
+    assert_eq!(*lab.node(MEMBER).membership().claims(), before);
     reissue(&mut lab, |claims| {
         claims.ipv4 = "10.160.0.9/12".parse().unwrap()
     });
     assert_eq!(
-        lab.machines[MEMBER].node.naming().host_addresses().own[0],
+        lab.node(MEMBER).naming().host_addresses().own[0],
         net("10.160.0.9/12")
     );
 }
@@ -129,17 +122,15 @@ fn an_address_outside_the_range_is_not_routed() {
     });
     lab.spread(ADMIN, &mut lab.ledger(ADMIN), admission);
 
-    let member = &lab.machines[MEMBER];
     let address: IpAddr = "203.0.113.5".parse().unwrap();
     assert!(
-        member
-            .node
+        lab.node(MEMBER)
             .membership()
             .members()
             .credentials(&node)
             .is_some()
     );
-    assert_eq!(member.tables.routes.next(address), None);
+    assert_eq!(lab.tables(MEMBER).routes.next(address), None);
 }
 
 #[test]
@@ -162,18 +153,20 @@ fn a_public_member_accepts_only_the_routes_that_its_owner_lists() {
         .unwrap();
         lab.run(SECOND);
     }
-    let member = &lab.machines[MEMBER];
     assert_eq!(
-        member.node.naming().routes()[2].state,
+        lab.node(MEMBER).naming().routes()[2].state,
         RouteState::Rejected(RouteRefusal::PublicMember)
     );
-    assert!(member.host_routes.taken.is_empty() && member.host_routes.blocked.is_empty());
+    assert!(
+        lab[MEMBER].outputs.host_routes.taken.is_empty()
+            && lab[MEMBER].outputs.host_routes.blocked.is_empty()
+    );
     assert_eq!(lab.problems(MEMBER), [""; 0]);
     lab.command(MEMBER, |node, _| {
         node.naming_mut()
             .handle_host_networks(HostNetworks::default(), Some(vec![prefixes[0]]))
     });
-    assert_eq!(lab.machines[MEMBER].host_routes.taken, prefixes[..1]);
+    assert_eq!(lab[MEMBER].outputs.host_routes.taken, prefixes[..1]);
 }
 
 #[test]
@@ -194,8 +187,8 @@ fn a_public_member_does_not_override_existing_host_routes() {
             node.naming_mut()
                 .handle_host_networks(networks.clone(), None)
         });
-        let host = &lab.machines[MEMBER].host_routes;
-        let tables = &lab.machines[MEMBER].tables;
+        let host = &lab[MEMBER].outputs.host_routes;
+        let tables = lab.tables(MEMBER);
         assert!(
             host.local[0].contains(&admin) && host.members.is_empty() && host.blocked.is_empty()
         );
@@ -205,7 +198,7 @@ fn a_public_member_does_not_override_existing_host_routes() {
             node.naming_mut()
                 .handle_host_networks(networks, Some(vec![range]))
         });
-        assert!(lab.machines[MEMBER].tables.routes.next(admin).is_some());
+        assert!(lab.tables(MEMBER).routes.next(admin).is_some());
     }
     let everything = HostNetworks {
         routed: vec![net("10.0.0.0/8")],
@@ -214,11 +207,8 @@ fn a_public_member_does_not_override_existing_host_routes() {
     lab.command(MEMBER, |node, _| {
         node.naming_mut().handle_host_networks(everything, None)
     });
-    assert_eq!(
-        lab.machines[MEMBER].tables.own_addresses(),
-        &lab.mesh(MEMBER)[1..]
-    );
-    assert!(!lab.machines[MEMBER].host_routes.mesh.contains(&range));
+    assert_eq!(lab.tables(MEMBER).own_addresses(), &lab.mesh(MEMBER)[1..]);
+    assert!(!lab[MEMBER].outputs.host_routes.mesh.contains(&range));
 }
 
 #[test]
@@ -228,7 +218,7 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
     let range = "203.0.0.0/8".parse().unwrap();
     let network =
         membership::found_open(name("garden"), name("a"), range, &identity, UNIX_S, [4; 32]);
-    lab.machines[ADMIN].files.clear();
+    lab[ADMIN].disk.files.clear();
     lab.restart_as(ADMIN, identity, &network);
     let link = lab
         .command(ADMIN, |node, now| node.membership_mut().link(now))
@@ -237,10 +227,12 @@ fn a_public_member_does_not_use_a_range_of_public_addresses() {
     lab.run(SECOND);
     lab.move_in(applicant);
     lab.run(3 * SECOND);
-    let member = &lab.machines[MEMBER];
     let is_v6 = |prefixes: &[IpNet]| matches!(prefixes, [IpNet::V6(_)]);
-    assert!(is_v6(&member.node.naming().host_addresses().own) && is_v6(&member.host_routes.mesh));
-    assert!(member.host_routes.members.is_empty() && lab.connected(MEMBER, ADMIN));
+    assert!(
+        is_v6(&lab.node(MEMBER).naming().host_addresses().own)
+            && is_v6(&lab[MEMBER].outputs.host_routes.mesh)
+    );
+    assert!(lab[MEMBER].outputs.host_routes.members.is_empty() && lab.connected(MEMBER, ADMIN));
 }
 
 #[test]
@@ -272,7 +264,8 @@ fn a_public_member_cedes_a_range_that_would_hide_the_route_to_a_name_server() {
             node.naming_mut().handle_host_networks(networks, None)
         });
         assert_eq!(
-            lab.machines[MEMBER]
+            lab[MEMBER]
+                .outputs
                 .host_routes
                 .mesh
                 .contains(&net("10.160.0.0/12")),

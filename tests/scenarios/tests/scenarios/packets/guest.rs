@@ -62,8 +62,8 @@ fn the_mss_is_clamped_to_the_guest_mtu_in_both_directions() {
     lab.command(1, |node, now| node.naming_mut().add_guest(phone, now))
         .unwrap();
     lab.run(2 * SECOND);
-    let guest = lab.machines[1].node.naming().guests().remove(0).addresses();
-    let tables = lab.machines[1].tables.clone();
+    let guest = lab.node(1).naming().guests().remove(0).addresses();
+    let tables = lab.tables(1).clone();
     let port = Port::Guest(0);
     for ((family, size), own) in SIZES.into_iter().enumerate().zip(lab.mesh(0)) {
         let mut from = syn(guest[family], own, 1460);

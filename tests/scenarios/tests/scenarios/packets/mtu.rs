@@ -56,7 +56,7 @@ impl Path {
             assert_eq!(segment_batch.in_fragments(), self.mtu.is_narrow);
             for datagram in segment_batch.datagrams() {
                 let mut bytes = datagram.to_vec();
-                let from = self.pair.lab.machines[0].remote;
+                let from = self.pair.lab.remote(0);
                 assert!(
                     !self.mtu.is_narrow || bytes.len() <= 1232 - LABEL_LENGTH,
                     "{}",
@@ -382,7 +382,7 @@ fn each_udp_segment_crosses_a_narrow_path_in_halves() {
 #[test]
 fn oversized_and_spoofed_halves_are_dropped() {
     let path = Path::new(NARROW);
-    let from = path.pair.lab.machines[0].remote;
+    let from = path.pair.lab.remote(0);
     let whole = packet(path.pair.a[0], path.pair.b[0], &[7; 2000]);
     let mut long = path.pair.sealed(
         PlaintextKind::Fragment(Fragment::First),
@@ -428,7 +428,7 @@ fn the_mss_is_clamped_by_sender_and_receiver() {
             // The receiver lowers the MSS if the sender did not.
             for kind in [PlaintextKind::Data, PlaintextKind::ChecksumOffloaded] {
                 let mut bytes = path.pair.sealed(kind, &whole);
-                let from = path.pair.lab.machines[0].remote;
+                let from = path.pair.lab.remote(0);
                 let Inbound::Packet(opened, _) = inbound(&path.tables(1), &mut bytes, from) else {
                     panic!()
                 };

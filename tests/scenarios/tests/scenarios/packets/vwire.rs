@@ -59,7 +59,7 @@ impl Wired {
     }
 
     fn tables(&self, at: usize) -> Tables {
-        let mut tables = (*self.lab.machines[at].tables).clone();
+        let mut tables = Tables::clone(self.lab.tables(at));
         tables
             .peers
             .iter_mut()
@@ -95,7 +95,7 @@ impl Wired {
     }
 
     fn receive(&self, datagram: &mut [u8]) -> Inbound {
-        inbound(&self.tables(1), datagram, self.lab.machines[0].remote)
+        inbound(&self.tables(1), datagram, self.lab.remote(0))
     }
 
     /// The writes of machine 1 for one batch of datagrams.
@@ -266,7 +266,7 @@ fn run(shaper: &mut Shaper, tables: &Tables, lab: &Lab) -> (Vec<Vec<u8>>, Delive
         &mut batches,
         &mut send,
         &|_| false,
-        lab.now,
+        lab.now(),
     );
     batches.flush(&mut send);
     (sent, deliveries)
@@ -280,7 +280,7 @@ fn shaped_segments_fit_the_path_and_reach_only_their_wire_in_order() {
     for row in ours.peers.iter_mut().flatten() {
         row.shaped_paths.extend(row.remote);
     }
-    let now = wired.lab.now;
+    let now = wired.lab.now();
     let shaper = || Shaper::several(1, &Arc::default(), now).next().unwrap();
     let (mut sender, mut receiver) = (shaper(), shaper());
 

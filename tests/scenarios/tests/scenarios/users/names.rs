@@ -29,7 +29,7 @@ fn the_zone_knows_which_names_a_user_has_chosen() {
     publish(&mut lab, LAPTOP, web()).unwrap();
     lab.run(20 * SECOND);
     let chosen_by_users = |lab: &Lab| {
-        let zone = lab.machines[TOWER].node.naming().zone();
+        let zone = lab.node(TOWER).naming().zone();
         let mut names = vec!["a", "nas", "photos", "laptop", "web"];
         names.retain(|it| zone.is_chosen_by_user(&name(it)));
         names

@@ -1,5 +1,6 @@
 //! A user manages the user's own devices, and nothing else.
 
+use crate::lab::Disk;
 use wire::GuestKey;
 use wire::user::{Consent, GuestId, Hosting, UserRefusal, UserRequest};
 
@@ -19,7 +20,7 @@ impl Lab {
     /// Sends a request, and waits for its result. The server hosts any guest.
     fn ask(&mut self, at: usize, request: UserRequest) -> Result<Granted, CommandError> {
         self.command(at, |node, now| node.users_mut().ask(request, now))?;
-        while self.machines[at].answers.is_empty() {
+        while self[at].outputs.answers.is_empty() {
             self.run(SECOND / 2);
             self.command(NAS, |node, now| {
                 if let Some(request) = node.users_mut().poll_hosting() {
@@ -32,16 +33,13 @@ impl Lab {
                 }
             });
         }
-        self.machines[at].answers.remove(0)
+        self[at].outputs.answers.remove(0)
     }
 
     fn refusal(&mut self, at: usize, request: UserRequest) -> UserRefusal {
-        let before = self.machines[ADMIN].node.membership().ledger().len();
+        let before = self.node(ADMIN).membership().ledger().len();
         let result = self.ask(at, request.clone());
-        assert_eq!(
-            self.machines[ADMIN].node.membership().ledger().len(),
-            before
-        );
+        assert_eq!(self.node(ADMIN).membership().ledger().len(), before);
         let Err(CommandError::Refused(refusal)) = result else {
             panic!("{request:?} must be refused: {result:?}");
         };
@@ -57,7 +55,7 @@ impl Lab {
 
     /// A claim with a consent from before the server had any guest.
     fn claim(&self, guest: GuestId, user: &str) -> UserRequest {
-        let server = &self.machines[NAS].node;
+        let server = self.node(NAS);
         let (network, key) = (
             server.membership().members().id(),
             &server.components().identity.signing,
@@ -86,10 +84,10 @@ fn a_thief_cannot_hide_an_added_machine_by_leaving() {
         lab.run(5 * SECOND);
     }
 
-    let admin = &lab.machines[ADMIN].node;
+    let admin = lab.node(ADMIN);
     let laptop = admin
         .membership()
-        .select_revocable("laptop", lab.now)
+        .select_revocable("laptop", lab.now())
         .unwrap();
     let added = admin
         .membership()
@@ -119,16 +117,13 @@ fn a_user_adds_renames_and_removes_a_machine() {
 
     let rename = UserRequest::Rename(lab.id(tablet), name("slate"));
     assert_eq!(lab.ask(DESK, rename), Ok(Granted::Done));
-    assert_eq!(
-        *lab.machines[tablet].node.membership().name(),
-        name("slate")
-    );
+    assert_eq!(*lab.node(tablet).membership().name(), name("slate"));
 
     let revocation = UserRequest::Revoke(lab.id(tablet));
     assert_eq!(lab.ask(DESK, revocation), Ok(Granted::Done));
     assert!(!lab.reaches(tablet, NAS));
 
-    let log = lab.machines[NAS].node.membership().log().unwrap();
+    let log = lab.node(NAS).membership().log().unwrap();
     let revoked = log.events.iter().find(|it| it.action.name == "revoked");
     let Some(Asker::User(user, machine)) = &revoked.unwrap().asked_by else {
         panic!("the log must name the user");
@@ -154,7 +149,7 @@ fn a_user_adds_renames_and_removes_a_phone_on_a_server() {
     assert_eq!(lab.user(TOWER, "ana").guests[0].name, name("pixel"));
 
     lab.ask(DESK, UserRequest::RemoveGuest(phone)).unwrap();
-    assert!(lab.machines[NAS].hosted.is_empty());
+    assert!(lab[NAS].outputs.hosted.is_empty());
 }
 
 #[test]
@@ -278,8 +273,8 @@ fn a_machine_without_an_active_user_gets_no_answer() {
     );
 
     // The laptop must not learn of its suspension, or it would not ask.
-    let laptop = lab.machines[LAPTOP].remote;
-    lab.lose = Box::new(move |flight| flight.to == laptop);
+    let laptop = lab.remote(LAPTOP);
+    lab.lose(move |flight| flight.to == laptop);
     lab.administer(|users, now| users.suspend(&name("ana"), now))
         .unwrap();
     assert_eq!(
@@ -292,18 +287,18 @@ fn a_machine_without_an_active_user_gets_no_answer() {
 #[test]
 fn an_invite_is_sent_only_when_it_is_saved_and_a_repetition_makes_no_second() {
     let mut lab = office();
-    lab.machines[ADMIN].disk = None;
+    lab.set_disk(ADMIN, Disk::Stalls);
     lab.command(LAPTOP, |node, now| {
         node.users_mut().ask(invite_request(None), now)
     })
     .unwrap();
     lab.run(2 * SECOND);
-    assert!(lab.machines[LAPTOP].answers.is_empty());
+    assert!(lab[LAPTOP].outputs.answers.is_empty());
 
-    lab.machines[ADMIN].disk = Some(true);
+    lab.set_disk(ADMIN, Disk::Works);
     lab.finish_writes(ADMIN);
     lab.run(SECOND);
-    assert!(lab.machines[LAPTOP].answers[0].is_ok());
+    assert!(lab[LAPTOP].outputs.answers[0].is_ok());
     assert_eq!(lab.user(NAS, "ana").invited, 1);
 }
 
@@ -314,19 +309,19 @@ fn a_request_goes_to_the_next_admin_if_the_first_cannot_save_it() {
         lab.command(ADMIN, |node, now| node.membership_mut().promote("nas", now))
             .unwrap();
         lab.run(SECOND);
-        lab.machines[broken].disk = Some(false);
+        lab.set_disk(broken, Disk::Fails);
 
-        let begun = lab.now;
+        let begun = lab.now();
         let invite = lab.ask_for_invite(LAPTOP);
-        assert!(invite.issuer != lab.id(broken) && lab.now < begun + USER_REQUEST_TIMEOUT);
+        assert!(invite.issuer != lab.id(broken) && lab.now() < begun + USER_REQUEST_TIMEOUT);
     }
 }
 
 #[test]
 fn a_user_cannot_claim_a_guest_of_which_the_admin_has_not_heard() {
     let mut lab = office();
-    let (server, admin) = (lab.machines[NAS].remote, lab.machines[ADMIN].remote);
-    lab.lose = Box::new(move |flight| flight.from == server && flight.to == admin);
+    let (server, admin) = (lab.remote(NAS), lab.remote(ADMIN));
+    lab.lose(move |flight| flight.from == server && flight.to == admin);
     lab.command(NAS, |node, now| {
         node.naming_mut().add_guest(request("pod", 5, None), now)
     })
@@ -369,9 +364,9 @@ fn a_user_cannot_collect_expired_invites() {
         lab.run(3 * SECOND);
     }
 
-    let left = lab.machines[ADMIN]
-        .node
+    let left = lab
+        .node(ADMIN)
         .membership()
-        .invites_of(&lab.id(LAPTOP), lab.now);
+        .invites_of(&lab.id(LAPTOP), lab.now());
     assert_eq!(Vec::from_iter(left.iter().map(|it| it.terms.id)), ids[1..]);
 }

@@ -30,13 +30,13 @@ impl Lab {
         });
         self.run(SECOND);
 
-        let granted = self.machines[at].answers.remove(0)?;
+        let granted = self[at].outputs.answers.remove(0)?;
         assert!(matches!(granted, Granted::Ssh(_)));
         Ok(login.unwrap())
     }
 
     fn may_stay(&self, login: &SshLogin) -> bool {
-        let users = self.machines[NAS].node.users();
+        let users = self.node(NAS).users();
         users.check_ssh_login(login).is_ok()
     }
 }
