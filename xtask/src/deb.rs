@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 
 use crate::dist::Architecture;
 use crate::process::{
-    Failure, QUICK_PROFILE, build_programs, checkout, output, run, target_directory, unusable,
+    Failure, cargo, checkout, output, profile_folder, run, target_directory, unusable,
 };
 use add_on::{ADD_ONS, NODE, Package};
 
@@ -69,7 +69,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         ))
     };
     let mut packages = vec![];
-    let mut profile = QUICK_PROFILE;
+    let mut profile = "deb";
     let mut binary = None;
     let mut folder = None;
     let mut words = arguments.iter().map(String::as_str);
@@ -92,23 +92,37 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
         Some(folder) => folder.into(),
         None => target_directory()?.join("package"),
     };
+    let binary = match binary {
+        Some(file) => file.into(),
+        None => build_programs(&packages, profile)?.join(NODE.name),
+    };
     for package in packages {
-        let binary = match binary {
-            Some(file) => file.into(),
-            None => build_programs(package.crates, profile)?.join(NODE.name),
-        };
         let (unix_s, date) = time_of_last_commit()?;
         let build = Build {
             package,
             release: None,
             tree: folder.join(package.name),
-            binary,
+            binary: binary.clone(),
             unix_s,
             date,
         };
         println!("{}", build.pack(&folder)?.display());
     }
     Ok(())
+}
+
+/// Builds the programs of packages, and returns their folder. The crates of all packages are
+/// selected, so that their libraries always get the same features, and are built only once.
+fn build_programs(packages: &[&Package], profile: &str) -> Result<PathBuf, Failure> {
+    let mut build = cargo(["build", "--locked", "--profile", profile]);
+    build.args(
+        all_crates()
+            .into_iter()
+            .flat_map(|name| ["--package", name]),
+    );
+    let programs = packages.iter().flat_map(|package| package.programs);
+    run(build.args(programs.flat_map(|name| ["--bin", name])))?;
+    Ok(target_directory()?.join(profile_folder(profile)))
 }
 
 /// The crates with the programs of all packages.
@@ -157,9 +171,12 @@ impl Build {
             self.package.name
         ));
         let mut pack = Command::new("dpkg-deb");
-        pack.args(["--build", "--root-owner-group"])
-            .arg(&self.tree)
-            .arg(&package);
+        pack.args(["--build", "--root-owner-group"]);
+        if self.release.is_none() {
+            // The usual level takes minutes, and saves a seventh.
+            pack.arg("-z1");
+        }
+        pack.arg(&self.tree).arg(&package);
         run(pack
             .env("SOURCE_DATE_EPOCH", &self.unix_s)
             .stdout(Stdio::null()))?;

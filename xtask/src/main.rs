@@ -37,7 +37,7 @@ Usage: cargo xtask COMMAND
   bench [ARGUMENTS]  runs the benchmarks, and compares Hopmesh with other tunnels;
                      `bench compare`: all comparisons with Tailscale, wireguard-go and Nebula;
                      `bench NAME`: one of the measurements in CONTRIBUTING.md
-  deb [PACKAGE...]   builds the Debian packages and prints their paths; it reuses the build of `up`;
+  deb [PACKAGE...]   builds the Debian packages and prints their paths;
                      `--profile release` takes longer, and gives smaller programs
   dist [PART...]     builds a release in target/dist: programs, packages, a container image, a bill of
                      materials and checksums; PART is x86_64, aarch64, armv7, windows, python or macos;

@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::privilege::Privilege;
-use crate::process::{Failure, QUICK_PROFILE, build_hopmesh, command_line};
+use crate::process::{Failure, build_hopmesh, command_line};
 use crate::setup::packages;
 
 /// Every invite contains this, also one that begins with DNS names.
@@ -26,7 +26,7 @@ pub(crate) fn run(what: &str, arguments: &[String]) -> Result<(), Failure> {
     }
     let privilege = Privilege::find("a network interface")?;
     packages::install_for_node(privilege)?;
-    let binary = build_hopmesh(QUICK_PROFILE)?;
+    let binary = build_hopmesh("quick")?;
     let mut command = privilege.command(binary);
     command
         .arg(what)

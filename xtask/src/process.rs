@@ -32,6 +32,10 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     let mut command =
         plain_command(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
     command.args(arguments);
+    if cfg!(target_os = "linux") {
+        // rustc allocates with jemalloc, and is faster with huge pages.
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
     command
 }
 
@@ -139,10 +143,6 @@ pub(crate) fn output(command: &mut Command) -> Option<String> {
         .success()
         .then(|| String::from_utf8_lossy(&done.stdout).into_owned())
 }
-
-/// The cargo profile that `up`, `join` and `deb` share, so that a new user waits for only one
-/// build.
-pub(crate) const QUICK_PROFILE: &str = "quick";
 
 /// The crates of `hopmesh` and `hopmeshd`.
 pub(crate) const NODE_CRATES: &[&str] = &["hopmesh-programs"];
