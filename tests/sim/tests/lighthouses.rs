@@ -1,6 +1,7 @@
 //! Networks that are just large enough for lighthouses. Most members are off.
 
 mod election;
+mod leaves;
 mod long;
 mod settled;
 
