@@ -7,7 +7,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 /// Maximum time until a killed process has ended.
 const REAP: Duration = Duration::from_secs(5);
@@ -233,20 +235,16 @@ impl Process {
     }
 
     fn ended_within(&mut self, patience: Duration) -> Option<ExitStatus> {
-        let deadline = Instant::now() + patience;
-        loop {
-            if let Some(status) = self
-                .child
-                .try_wait()
-                .expect("an own child can be waited for")
-            {
-                return Some(status);
-            }
-            if Instant::now() >= deadline {
-                return None;
-            }
-            std::thread::sleep(Duration::from_millis(2));
+        if self.runs() {
+            let end = pidfd_open(Pid::from_child(&self.child), PidfdFlags::empty())
+                .expect("a child that was not waited for has a descriptor");
+            let timeout = patience.try_into().ok();
+            retry_on_intr(|| poll(&mut [PollFd::new(&end, PollFlags::IN)], timeout.as_ref()))
+                .expect("the descriptor can be polled");
         }
+        self.child
+            .try_wait()
+            .expect("an own child can be waited for")
     }
 }
 
