@@ -518,7 +518,7 @@ pub fn position_of(index: u32) -> usize {
 
 /// Combines a position and a random number into a session index.
 pub fn index_at(position: usize, random: u32) -> u32 {
-    debug_assert!(position < SESSIONS_MAX);
+    assert!(position < SESSIONS_MAX);
     random << POSITION_BITS | position as u32
 }
 

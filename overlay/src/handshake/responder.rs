@@ -13,7 +13,7 @@ use nat::Remote;
 use std::sync::Arc;
 use std::time::Instant;
 use wire::control::Message;
-use wire::datagram::{INITIATION_LENGTH, Initiation, UNPROVED_REPLY_LENGTH_MAX, write_response};
+use wire::datagram::{Initiation, UNPROVED_REPLY_LENGTH_MAX, write_response};
 use wire::handshake::{HandshakeRefusal, InitiationPayload, ResponsePayload, Suite};
 use wire::mac::{MAC_LENGTH, MacKeys};
 use wire::{Chain, Claims, NetworkSecret, Revision, Revisions};
@@ -385,10 +385,5 @@ fn write_answer(
     let message = handshake
         .write(&wire::cbor::encode(answer))
         .map_err(|_| DropReason::Handshake)?;
-    let bytes = write_response(sender, receiver, &message, keys);
-    debug_assert!(
-        bytes.len() < INITIATION_LENGTH,
-        "a response must be shorter than its initiation"
-    );
-    Ok(bytes)
+    Ok(write_response(sender, receiver, &message, keys))
 }

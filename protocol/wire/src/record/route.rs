@@ -41,7 +41,7 @@ impl AdvertisedRoute {
     /// Advertises an exit for one address family: `0.0.0.0/0` or `::/0`.
     #[must_use]
     pub fn exit(default: IpNet) -> Self {
-        debug_assert!(default.prefix_len() == 0);
+        assert_eq!(default.prefix_len(), 0);
         Self {
             prefix: default,
             behind: None,

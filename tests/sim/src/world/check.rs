@@ -6,7 +6,7 @@ use node::PeerState;
 use node::Remote;
 use node::limits::STAGED_PACKETS_TOTAL_MAX;
 use std::net::IpAddr;
-use wire::datagram::{Datagram, OVERHEAD};
+use wire::datagram::{Datagram, INITIATION_LENGTH, OVERHEAD};
 use wire::{Chain, InviteId};
 
 /// Session slots that each peer may occupy: three sessions, and one attempt per second for five
@@ -16,10 +16,17 @@ const PLACES_PER_PEER_MAX: usize = 24;
 const DATAGRAM_LENGTH_MAX: usize = 1500 + OVERHEAD;
 
 impl World {
-    /// Checks that no plaintext and no key leaves a machine.
+    /// Checks that no plaintext and no key leaves a machine, and that it amplifies no handshake.
     pub(super) fn check_datagram(&mut self, machine: usize, bytes: &[u8]) {
         if let Some(what) = self.secrets.found_in(bytes) {
             self.violate(format!("machine {machine} sends {what} in the clear"));
+        }
+        if let Some(Datagram::Response(_)) = Datagram::parse(bytes)
+            && bytes.len() >= INITIATION_LENGTH
+        {
+            self.violate(format!(
+                "machine {machine} sends a response as long as an initiation"
+            ));
         }
         if bytes.is_empty() || (bytes.len() > DATAGRAM_LENGTH_MAX && !self.is_scripted) {
             self.violate(format!(
