@@ -94,7 +94,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
     };
     let binary = match binary {
         Some(file) => file.into(),
-        None => build_programs(&packages, profile)?.join(NODE.name),
+        None => compile(&packages, profile)?.join(NODE.name),
     };
     for package in packages {
         let (unix_s, date) = time_of_last_commit()?;
@@ -113,7 +113,7 @@ pub(crate) fn build(arguments: &[String]) -> Result<(), Failure> {
 
 /// Builds the programs of packages, and returns their folder. The crates of all packages are
 /// selected, so that their libraries always get the same features, and are built only once.
-fn build_programs(packages: &[&Package], profile: &str) -> Result<PathBuf, Failure> {
+fn compile(packages: &[&Package], profile: &str) -> Result<PathBuf, Failure> {
     let mut build = cargo(["build", "--locked", "--profile", profile]);
     build.args(
         all_crates()

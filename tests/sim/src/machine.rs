@@ -380,7 +380,9 @@ impl Machine {
                 .get(&file)
                 .map_or(&b"\x80"[..], Vec::as_slice)
         };
-        let identity = self.identity.clone();
+        let mut identity =
+            Identity::decode(file(StateFile::Identity)).expect("the file was just written");
+        identity.head_start_s = self.identity.head_start_s;
         Params {
             network: Network::decode(file(StateFile::Network), &identity)
                 .expect("a Node wrote the file"),

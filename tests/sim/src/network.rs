@@ -56,7 +56,7 @@ pub struct Network {
     pub groups: Vec<usize>,
     /// Pairs (from, to) between which no datagrams pass, in this direction only.
     pub blocked: BTreeSet<(usize, usize)>,
-    /// Other conditions between two machines on the internet, by sender and receiver.
+    /// Other conditions between two machines, by sender and receiver.
     pub(crate) links: BTreeMap<(usize, usize), Conditions>,
     random: Random,
 }

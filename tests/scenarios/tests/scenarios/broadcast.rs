@@ -77,7 +77,7 @@ fn receivers(lab: &mut Lab, packet: &[u8]) -> Vec<usize> {
 /// Sends a packet from a local program, and returns the machines that get it.
 fn send(lab: &mut Lab, from: usize, packet: &[u8]) -> Vec<usize> {
     lab.outbound(from, packet);
-    lab.command(from, |_, _| ());
+    lab.poll(from);
     receivers(lab, packet)
 }
 
@@ -414,13 +414,13 @@ fn both_ends_limit_the_rate() {
         for _ in 0..1000 {
             lab.outbound(1, &packet);
         }
-        lab.command(1, |_, _| ());
+        lab.poll(1);
         assert_eq!(
             receivers(&mut lab, &packet).len(),
             BROADCASTS_PER_SECOND as usize
         );
     }
-    lab.command(0, |_, _| ());
+    lab.poll(0);
     (0..1000).for_each(|_| force(&mut lab, 1, 0, &packet));
     let accepted = receivers(&mut lab, &packet).len() as u32;
     assert!(

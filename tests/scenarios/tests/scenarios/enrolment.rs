@@ -327,7 +327,7 @@ fn an_invite_is_unused_on_disk_after_a_failed_enrolment_write() {
     lab.apply(&invite, "b");
     lab.run(SECOND);
     lab.invite(0, &any_member());
-    // The write for the joiner fails, and not the one for the second invite.
+    // The write for the joiner fails. The disk then works, but the next write continues that one.
     lab.set_disk(0, Disk::Fails);
     lab.world.finish_writes(0, 1);
     lab.set_disk(0, Disk::Works);

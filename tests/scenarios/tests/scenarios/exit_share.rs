@@ -61,7 +61,7 @@ fn send(lab: &mut Lab, way: Way, user: usize) {
         Way::Back => (EXIT, packet(site(), own, &payload)),
     };
     lab.outbound(at, &packet);
-    lab.command(at, |_, _| ());
+    lab.poll(at);
 }
 
 /// Bytes delivered from or to each user since the last reading.

@@ -491,17 +491,17 @@ fn a_handshake_completes_when_the_round_trip_exceeds_the_first_timeout() {
 
 #[test]
 fn overloaded_peers_exchange_packets_although_a_round_trip_takes_many_seconds() {
-    // At 8 s, the moment of the first packet decides whether the secret takes a second attempt.
-    for (round_trip_s, idle_s, received_min) in [(6, 0, 31), (8, 3, 31), (8, 0, 26), (12, 0, 10)] {
+    // At 8 s, the moment of the restart decides whether the post-quantum secret needs a second attempt.
+    for (round_trip_s, delay_s, received_min) in [(6, 0, 31), (8, 3, 31), (8, 0, 26), (12, 0, 10)] {
         let mut lab = Lab::with(&["b"]);
         lab.pause(0);
         lab.run(SECOND);
         lab.set_latency(round_trip_s * SECOND / 2);
+        lab.run(delay_s * SECOND);
         lab.restart(0);
         lab.restart(1);
         lab.received(0);
         lab.forget_sent();
-        lab.run(idle_s * SECOND);
 
         for _ in 0..60 {
             lab.send(1, 0, b"hello");

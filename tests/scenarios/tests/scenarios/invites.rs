@@ -244,7 +244,7 @@ fn a_connected_network_admits_one_of_three_that_race_for_the_last_use() {
         }
         lab.run(5 * SECOND);
         let invite = invite_and_sleep(&mut lab, &any_member());
-        lab.set_paused(0, !(is_issuer_up));
+        lab.set_running(0, is_issuer_up);
         let racers = [1, 2, 3].map(|at| {
             let invite = through(&lab, at, &invite);
             lab.apply(&invite, "racer")
@@ -466,7 +466,7 @@ fn fifty_machines_join_at_once_with_their_own_names_and_addresses() {
         };
         lab.world.joiners_multicast = way != "relay";
         let mut invite = invite_and_sleep(&mut lab, &with_uses(Some(50)));
-        lab.set_paused(0, !(matches!(way, "issuer" | "relay")));
+        lab.set_running(0, matches!(way, "issuer" | "relay"));
         if way == "relay" {
             invite = through(&lab, 2, &invite);
         }

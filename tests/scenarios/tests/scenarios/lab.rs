@@ -150,6 +150,11 @@ impl Lab {
             .expect("the machine must have a node")
     }
 
+    /// Carries out the outputs that a node has by now.
+    pub(crate) fn poll(&mut self, at: usize) {
+        self.command(at, |_, _| ());
+    }
+
     pub(crate) fn node(&self, at: usize) -> &Node {
         self[at].node().expect("the machine must have a node")
     }

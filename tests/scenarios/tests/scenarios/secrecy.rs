@@ -240,7 +240,7 @@ fn a_restarted_peer_that_was_dialled_loses_no_packet_at_its_first_initiation() {
         lab.lose(|_| false);
         let (node, now) = (lab.id(at), lab.now());
         fixture::peer(lab.node_mut(restarted).components_mut().peering, &node).retry_now(now);
-        lab.command(restarted, |_, _| ());
+        lab.poll(restarted);
 
         let dropped = lab.drops(at, DropReason::NoSession);
         lost_in(&mut lab, 3 * SECOND);

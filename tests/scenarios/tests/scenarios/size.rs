@@ -83,7 +83,7 @@ fn peer_count(lab: &Lab, at: usize) -> usize {
 fn send_to(lab: &mut Lab, from: usize, destination: impl Into<IpAddr>) {
     let packet = packet(lab.mesh(from)[0], destination.into(), b"anyone?");
     lab.outbound(from, &packet);
-    lab.command(from, |_, _| ());
+    lab.poll(from);
 }
 
 fn reaches(lab: &mut Lab, from: usize, to: usize) -> bool {
@@ -235,8 +235,12 @@ fn a_revoked_peer_that_withholds_the_rest_of_its_log_gets_nothing_and_loses_its_
     lab.run(SECOND);
     assert!(lab.drops(c, DropReason::Revoked) > refused);
     let may_hold_entries = |flight: &Flight| {
-        let is_control = matches!(Datagram::parse(&flight.bytes), Some(Datagram::Control(_)));
-        flight.from != remote && is_control && flight.bytes.len() > 300
+        // A rekey may fall into this second.
+        let is_handshake = matches!(
+            Datagram::parse(&flight.bytes),
+            Some(Datagram::Initiation(_) | Datagram::Response(_))
+        );
+        flight.from != remote && !is_handshake && flight.bytes.len() > 300
     };
     assert!(!lab.sent()[sent..].iter().any(may_hold_entries));
 

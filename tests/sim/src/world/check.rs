@@ -14,6 +14,8 @@ use wire::{Chain, InviteId};
 const PLACES_PER_PEER_MAX: usize = 24;
 /// Maximum length of a datagram: a control message, or the longest packet of a scenario.
 const DATAGRAM_LENGTH_MAX: usize = 1500 + OVERHEAD;
+/// The first byte of a response to a handshake. One that is too long cannot be parsed.
+const RESPONSE: u8 = 0xa2;
 
 impl World {
     /// Checks that no plaintext and no key leaves a machine, and that it amplifies no handshake.
@@ -21,9 +23,7 @@ impl World {
         if let Some(what) = self.secrets.found_in(bytes) {
             self.violate(format!("machine {machine} sends {what} in the clear"));
         }
-        if let Some(Datagram::Response(_)) = Datagram::parse(bytes)
-            && bytes.len() >= INITIATION_LENGTH
-        {
+        if bytes.first() == Some(&RESPONSE) && bytes.len() >= INITIATION_LENGTH {
             self.violate(format!(
                 "machine {machine} sends a response as long as an initiation"
             ));
@@ -90,7 +90,7 @@ impl World {
     /// from the member that owns its source address.
     pub(super) fn write_to_tun(&mut self, machine: usize, packet: &[u8]) {
         let Some(number) = self.packets.number(packet) else {
-            self.require_script(machine, "gets a packet");
+            self.violate_unless_scripted(machine, "gets a packet that nobody sent");
             return self.record(machine, |outputs| outputs.tun.push(packet.to_vec()));
         };
         self.trace

@@ -49,11 +49,11 @@ impl World {
             Io::OpenSockets { first, count } => self.open_sockets(machine, first, count),
             Io::CloseSockets { first, count } => self.close_sockets(machine, first, count),
             Io::Dial(address) => {
-                self.require_script(machine, "dials");
+                self.violate_unless_scripted(machine, &format!("dials {address}"));
                 self.record(machine, |it| it.dials.push(address));
             }
             Io::CloseStream(number) => {
-                self.require_script(machine, "closes a stream");
+                self.violate_unless_scripted(machine, &format!("has a stream {number}"));
                 self.record(machine, |it| it.closed_streams.push(number));
             }
             Io::Beacon(bytes) => self.transmit(machine, Remote::udp(GROUP), None, bytes),
@@ -136,7 +136,7 @@ impl World {
             Output::Proofs(proofs) => {
                 let extend = |known: &_, _: &_| legacy::extended(known, &proofs);
                 up.node.membership_mut().extend_legacy(extend, now);
-                self.require_script(machine, "gets proofs");
+                self.violate_unless_scripted(machine, "gets proofs from before the ledger");
             }
             Output::Found { name, zone } => {
                 self.trace.note(

@@ -8,7 +8,7 @@ use node::Remote;
 /// A datagram on its way.
 #[derive(Clone)]
 pub struct Flight {
-    /// The main address of the sender.
+    /// The main address of the sender, whichever socket it has used.
     pub from: Remote,
     pub to: Remote,
     pub bytes: Vec<u8>,
@@ -33,8 +33,9 @@ impl Default for Tap {
 }
 
 impl World {
-    /// Creates an empty world that is scripted. It panics at the first broken invariant. Its ledgers
-    /// are not audited, because scripts forge entries.
+    /// Creates an empty world that is scripted. It panics at the first broken invariant. Scripts forge
+    /// entries, nodes and messages, so it audits no ledger, and limits neither the length of
+    /// datagrams nor the number of sessions.
     #[must_use]
     pub fn scripted(seed: u64) -> Self {
         Self {
@@ -71,7 +72,10 @@ impl World {
         }
         let flight = Flight {
             from: Remote::udp(self.machines[machine].addresses[0]),
-            to,
+            to: match to {
+                Remote::Udp { address, .. } => Remote::udp(address),
+                Remote::Stream(_) | Remote::Circuit(_) => to,
+            },
             bytes: bytes.to_vec(),
             ttl,
         };
@@ -88,9 +92,9 @@ impl World {
     }
 
     /// Reports an action as a violation, unless a script may have caused it.
-    pub(super) fn require_script(&mut self, machine: usize, action: &str) {
+    pub(super) fn violate_unless_scripted(&mut self, machine: usize, action: &str) {
         if !self.is_scripted {
-            self.violate(format!("machine {machine} {action} unasked"));
+            self.violate(format!("machine {machine} {action}"));
         }
     }
 }

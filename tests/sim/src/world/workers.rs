@@ -84,7 +84,7 @@ impl World {
         match port {
             Port::Host => self.write_to_tun(machine, packet),
             Port::Guest(guest) => {
-                self.require_script(machine, "gets a packet for a guest");
+                self.violate_unless_scripted(machine, "gets a packet for a guest");
                 self.record(machine, |it| it.for_guests.push((guest, packet.to_vec())));
             }
             Port::Vwire(_) => self.violate(format!("machine {machine} has no device for a wire")),
@@ -139,7 +139,7 @@ impl World {
 
     /// Sends a copy of a packet to each of the peers at these positions.
     pub(super) fn broadcast(&mut self, machine: usize, packet: &[u8], peers: &[usize]) {
-        self.require_script(machine, "broadcasts");
+        self.violate_unless_scripted(machine, "broadcasts unasked");
         let Some(tables) = self.machines[machine].tables().cloned() else {
             return;
         };

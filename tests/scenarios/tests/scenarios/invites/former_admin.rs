@@ -51,7 +51,7 @@ fn a_machine_that_joins_with_the_invite_of_a_former_admin_is_refused() {
         );
         lab.run(SECOND);
         lab.pause(FORMER);
-        lab.set_paused(UNAWARE, !(case != "provisional"));
+        lab.set_running(UNAWARE, case != "provisional");
         let invite = through(&lab, MEMBER, &invite);
         let puppet = join(&mut lab, &invite, "puppet");
         lab.restart(UNAWARE);

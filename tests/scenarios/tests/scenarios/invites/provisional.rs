@@ -235,7 +235,7 @@ fn ephemeral_machines_with_a_reusable_invite_leave_only_counts() {
     );
     let before = held(&lab, 0);
     for number in 0..6 {
-        lab.set_paused(0, !(number < 3));
+        lab.set_running(0, number < 3);
         let runner = join(&mut lab, &invite, "ci");
         assert!(lab.connected(runner, 1) && lab.view(runner).own.roles.is_ephemeral);
         assert_eq!(is_provisional(&lab, runner), number >= 3);

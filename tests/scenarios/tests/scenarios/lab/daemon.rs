@@ -26,11 +26,11 @@ impl Lab {
         self.world.unpause(at);
     }
 
-    pub(crate) fn set_paused(&mut self, at: usize, is_paused: bool) {
-        if is_paused {
-            self.pause(at)
-        } else {
+    pub(crate) fn set_running(&mut self, at: usize, is_running: bool) {
+        if is_running {
             self.unpause(at)
+        } else {
+            self.pause(at)
         }
     }
 
@@ -101,7 +101,7 @@ impl Lab {
             _ => false,
         });
         self.unpause(at);
-        self.command(at, |_, _| ());
+        self.poll(at);
         self.command(at, |own, now| {
             fixture::peer(own.components_mut().peering, &node).retry_now(now);
         });

@@ -29,7 +29,7 @@ impl Lab {
     pub(crate) fn outbound(&mut self, at: usize, packet: &[u8]) -> Outbound {
         let outcome = self.world.outbound(at, packet.to_vec());
         if self.tables(at).take_traffic_alarm() {
-            self.command(at, |_, _| ());
+            self.poll(at);
         }
         outcome.expect("the machine must have a node")
     }
@@ -56,7 +56,7 @@ impl Lab {
     pub(crate) fn send(&mut self, from: usize, to: usize, payload: &[u8]) -> Outbound {
         let packet = packet(self.mesh(from)[0], self.mesh(to)[0], payload);
         let outcome = self.outbound(from, &packet);
-        self.command(from, |_, _| ());
+        self.poll(from);
         outcome
     }
 
