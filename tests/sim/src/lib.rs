@@ -27,7 +27,7 @@ mod world;
 pub use machine::{Activity, Disk, Joining, Machine, MachineState, Up};
 pub use network::{Conditions, Network};
 pub use outputs::Outputs;
-pub use packets::{Packets, Sent};
+pub use packets::{Packets, Sent, packet};
 pub use random::Random;
 pub use trace::Trace;
 pub use underlay::Realm;

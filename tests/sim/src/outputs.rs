@@ -1,4 +1,4 @@
-//! What a machine's Node or Joiner has passed to its host.
+//! The recorded outputs of a machine's Node or Joiner.
 
 use node::state::StateFile;
 use node::{

@@ -103,7 +103,9 @@ impl Packets {
     }
 }
 
-fn packet(source: IpAddr, destination: IpAddr, protocol: u8, payload: &[u8]) -> Vec<u8> {
+/// An IP packet without a checksum. It is empty if the addresses are of different families.
+#[must_use]
+pub fn packet(source: IpAddr, destination: IpAddr, protocol: u8, payload: &[u8]) -> Vec<u8> {
     match (source, destination) {
         (IpAddr::V4(source), IpAddr::V4(destination)) => {
             let length = (20 + payload.len() as u16).to_be_bytes();

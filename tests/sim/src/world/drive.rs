@@ -5,8 +5,7 @@ use super::{GROUP, World};
 use crate::legacy;
 use crate::machine::{MachineState, Write};
 use node::fixture::Internals;
-use node::state::{Network, StateFile};
-use node::{Io, JoinOutput, Output, Remote, WaitReason};
+use node::{Io, JoinOutput, Output, Remote, WaitReason, Zone};
 use std::time::Instant;
 
 /// Maximum number of outputs of a Node at one instant before it must wait. Sending all records to
@@ -95,20 +94,15 @@ impl World {
                 offset,
                 bytes,
                 ticket,
-            } => {
-                if file == StateFile::Network {
-                    self.keep_secret(machine, &bytes);
-                }
-                self.write(
-                    machine,
-                    Write {
-                        file,
-                        offset,
-                        bytes: bytes.to_vec(),
-                        ticket,
-                    },
-                );
-            }
+            } => self.write(
+                machine,
+                Write {
+                    file,
+                    offset,
+                    bytes: bytes.to_vec(),
+                    ticket,
+                },
+            ),
             Output::Answered { result, .. } => self.record(machine, |it| it.answers.push(result)),
             Output::Routes(routes) => {
                 let text = format!(
@@ -124,14 +118,9 @@ impl World {
                 self.record(machine, |it| it.addresses.push(list));
             }
             Output::Zone(zone) => {
-                if zone.serial != up.node.naming().zone().serial || up.node.tables_are_old() {
-                    self.violate(format!(
-                        "machine {machine} announces old names, or names before their routes"
-                    ));
-                }
-                let text = format!("sees {} services", zone.services.len());
-                self.trace
-                    .note(self.at, machine, &text, &zone.serial.to_be_bytes());
+                let is_current =
+                    zone.serial == up.node.naming().zone().serial && !up.node.tables_are_old();
+                self.announce_zone(machine, &zone, is_current);
             }
             Output::Proofs(proofs) => {
                 let extend = |known: &_, _: &_| legacy::extended(known, &proofs);
@@ -163,6 +152,17 @@ impl World {
         true
     }
 
+    fn announce_zone(&mut self, machine: usize, zone: &Zone, is_current: bool) {
+        if !is_current {
+            self.violate(format!(
+                "machine {machine} announces old names, or names before their routes"
+            ));
+        }
+        let text = format!("sees {} services", zone.services.len());
+        self.trace
+            .note(self.at, machine, &text, &zone.serial.to_be_bytes());
+    }
+
     /// Lets a Node wait. Returns false if the DHT has an event for it first.
     fn wait(&mut self, machine: usize, deadline: Instant, reason: WaitReason) -> bool {
         let Some(deadline) = self.run_dht(machine, deadline) else {
@@ -174,16 +174,6 @@ impl World {
         self.check_machine(machine);
         self.audit(machine);
         true
-    }
-
-    /// Adds new network secrets to those that must not appear on the wire.
-    fn keep_secret(&mut self, machine: usize, bytes: &[u8]) {
-        if let Ok(network) = Network::decode(bytes, &self.machines[machine].identity) {
-            network
-                .secrets
-                .all()
-                .for_each(|secret| self.secrets.add("a network secret", secret.bytes()));
-        }
     }
 
     fn drive_joiner(&mut self, machine: usize) -> bool {

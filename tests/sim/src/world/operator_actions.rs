@@ -1,7 +1,7 @@
 //! The actions of users and operators: set up, start, stop and move machines, send packets, and
 //! give commands.
 
-use super::{ScheduledEvent, World};
+use super::World;
 use crate::machine::{Joining, Machine, MachineState, Up};
 use crate::packets::Sent;
 use crate::underlay::Realm;
@@ -241,23 +241,6 @@ impl World {
         }
     }
 
-    /// Lets a suspended machine go on, as if only its daemon had been paused: its Node is not told.
-    pub fn unpause(&mut self, machine: usize) {
-        let now = self.now();
-        let paused = &mut self.machines[machine];
-        if std::mem::take(&mut paused.is_suspended) && paused.wake.is_none() {
-            paused.wake = Some(now);
-            let incarnation = paused.incarnation;
-            self.plan(
-                Duration::ZERO,
-                ScheduledEvent::Wake {
-                    machine,
-                    incarnation,
-                },
-            );
-        }
-    }
-
     /// Changes the underlay addresses of a machine. If its daemon does not notice, a NAT has
     /// assigned another port.
     pub fn roam(&mut self, machine: usize, addresses: Vec<SocketAddr>, notices: bool) {
@@ -282,34 +265,6 @@ impl World {
     pub fn carry_to(&mut self, machine: usize, realm: Realm, addresses: Vec<SocketAddr>) {
         self.machines[machine].realm = realm;
         self.roam(machine, addresses, true);
-    }
-
-    /// Passes an input to the Node of a machine, and carries out its outputs; `None` if it does not
-    /// run.
-    pub fn with_node<T>(
-        &mut self,
-        machine: usize,
-        input: impl FnOnce(&mut Node, Instant) -> T,
-    ) -> Option<T> {
-        let now = self.now();
-        let result = input(&mut self.machines[machine].up()?.node, now);
-        self.drive(machine);
-        Some(result)
-    }
-
-    /// Like [`World::with_node`], for a machine that enrols.
-    pub fn with_joiner<T>(
-        &mut self,
-        machine: usize,
-        input: impl FnOnce(&mut Joiner, Instant) -> T,
-    ) -> Option<T> {
-        let now = self.now();
-        let MachineState::Joining(joining) = &mut self.machines[machine].state else {
-            return None;
-        };
-        let result = input(&mut joining.joiner, now);
-        self.drive(machine);
-        Some(result)
     }
 
     /// Runs a command on the Node of a machine; `None` if it does not run.

@@ -2,8 +2,10 @@
 //! inspect the outputs of each machine.
 
 use super::{ScheduledEvent, World};
+use crate::machine::MachineState;
 use crate::outputs::Outputs;
-use node::Remote;
+use node::{Joiner, Node, Remote};
+use std::time::{Duration, Instant};
 
 /// A datagram on its way.
 #[derive(Clone)]
@@ -57,6 +59,51 @@ impl World {
             | ScheduledEvent::Processed
             | ScheduledEvent::Dht(_) => true,
         });
+    }
+
+    /// Lets a suspended machine go on, as if only its daemon had been paused: its Node is not told.
+    pub fn unpause(&mut self, machine: usize) {
+        let now = self.now();
+        let paused = &mut self.machines[machine];
+        if std::mem::take(&mut paused.is_suspended) && paused.wake.is_none() {
+            paused.wake = Some(now);
+            let incarnation = paused.incarnation;
+            self.plan(
+                Duration::ZERO,
+                ScheduledEvent::Wake {
+                    machine,
+                    incarnation,
+                },
+            );
+        }
+    }
+
+    /// Passes an input to the Node of a machine, and carries out its outputs; `None` if it does not
+    /// run.
+    pub fn with_node<T>(
+        &mut self,
+        machine: usize,
+        input: impl FnOnce(&mut Node, Instant) -> T,
+    ) -> Option<T> {
+        let now = self.now();
+        let result = input(&mut self.machines[machine].up()?.node, now);
+        self.drive(machine);
+        Some(result)
+    }
+
+    /// Like [`World::with_node`], for a machine that enrols.
+    pub fn with_joiner<T>(
+        &mut self,
+        machine: usize,
+        input: impl FnOnce(&mut Joiner, Instant) -> T,
+    ) -> Option<T> {
+        let now = self.now();
+        let MachineState::Joining(joining) = &mut self.machines[machine].state else {
+            return None;
+        };
+        let result = input(&mut joining.joiner, now);
+        self.drive(machine);
+        Some(result)
     }
 
     /// Shows a datagram to the tap, and returns whether it is lost there.

@@ -2,11 +2,14 @@
 
 use super::{ScheduledEvent, World};
 use crate::machine::Write;
-use node::state::StateFile;
+use node::state::{Network, StateFile};
 use std::time::Duration;
 
 impl World {
     pub(super) fn write(&mut self, machine: usize, write: Write) {
+        if write.file == StateFile::Network {
+            self.keep_secret(machine, &write.bytes);
+        }
         let writer = &mut self.machines[machine];
         let incarnation = writer.incarnation;
         writer.disk.pending.push_back(write);
@@ -25,6 +28,16 @@ impl World {
                     },
                 );
             }
+        }
+    }
+
+    /// Adds new network secrets to those that must not appear on the wire.
+    fn keep_secret(&mut self, machine: usize, bytes: &[u8]) {
+        if let Ok(network) = Network::decode(bytes, &self.machines[machine].identity) {
+            network
+                .secrets
+                .all()
+                .for_each(|secret| self.secrets.add("a network secret", secret.bytes()));
         }
     }
 

@@ -1,4 +1,5 @@
-//! What leaves learn about each other. Building their network takes long, so the checks share one.
+//! Leaves follow the addresses and the presence of other members. Building their network takes
+//! long, so the checks share one.
 
 use super::*;
 

@@ -8,7 +8,7 @@ use overlay::fixture;
 use std::time::Duration;
 use wire::datagram::Datagram;
 
-/// What a disk does with new writes.
+/// The result of new writes to a disk.
 pub(crate) enum Disk {
     Works,
     Fails,

@@ -9,19 +9,8 @@ use std::sync::Arc;
 
 /// An inner packet without a transport header: the fast path looks no further than the addresses.
 pub(crate) fn packet(source: IpAddr, destination: IpAddr, payload: &[u8]) -> Vec<u8> {
-    match (source, destination) {
-        (IpAddr::V4(source), IpAddr::V4(destination)) => {
-            let length = (20 + payload.len() as u16).to_be_bytes();
-            let head = [0x45, 0, length[0], length[1], 0, 0, 0, 0, 64, 253, 0, 0];
-            [&head[..], &source.octets(), &destination.octets(), payload].concat()
-        }
-        (IpAddr::V6(source), IpAddr::V6(destination)) => {
-            let length = (payload.len() as u16).to_be_bytes();
-            let head = [0x60, 0, 0, 0, length[0], length[1], 253, 64];
-            [&head[..], &source.octets(), &destination.octets(), payload].concat()
-        }
-        _ => panic!("both addresses must be of one family"),
-    }
+    assert_eq!(source.is_ipv4(), destination.is_ipv4());
+    sim::packet(source, destination, 253, payload)
 }
 
 impl Lab {
