@@ -9,12 +9,12 @@ use std::task::{Context, Poll, Waker};
 
 use ipnet::IpNet;
 use platform::listeners;
+use platform::sync::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use wire::service::Protocol;
 
 use crate::socket::connect_udp;
 use crate::stack::{self, Route, Stack};
-use crate::sync::lock;
 
 /// How programs on this machine reach the mesh. It is cheap to clone.
 #[derive(Debug, Clone)]

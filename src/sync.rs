@@ -1,6 +1,5 @@
-//! Tasks that end with their owner, waits for parts that may be disabled, and locks.
+//! Tasks that end with their owner, and waits for parts that may be disabled.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use tokio::task::JoinHandle;
@@ -26,9 +25,4 @@ pub(crate) async fn or_pending<F: Future>(future: Option<F>) -> F::Output {
 /// Sleeps until `deadline`, or forever if there is none.
 pub(crate) async fn sleep_until(deadline: Option<Instant>) {
     or_pending(deadline.map(|deadline| tokio::time::sleep_until(deadline.into()))).await;
-}
-
-/// Locks a mutex, even if a thread has panicked while it held the lock.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

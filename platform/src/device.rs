@@ -1,8 +1,7 @@
 //! The device through which IP packets enter and leave the mesh on this machine.
 //!
-//! Workers are generic over it, so a packet costs no dynamic dispatch. A batch is a superpacket: up
-//! to 64 KiB of one flow with an [`Offload`] that describes its segments. A device without offloads
-//! passes one packet at a time.
+//! A batch is a superpacket: up to 64 KiB of one flow with an [`Offload`] that describes its
+//! segments. A device without offloads passes one packet at a time.
 
 use std::io;
 
@@ -11,10 +10,7 @@ use wire::offload::Offload;
 use crate::poll::Readiness;
 
 /// One queue of a device. One worker thread owns it. No method ever waits.
-pub trait Device: Send + Sized + 'static {
-    /// Whether [`Device::another_queue`] can succeed. If not, the node runs one worker.
-    const IS_MULTI_QUEUE: bool;
-
+pub trait Device: Send {
     /// The name for messages and reports. For a TUN device, this is the name of its interface.
     fn name(&self) -> &str;
 
@@ -22,10 +18,10 @@ pub trait Device: Send + Sized + 'static {
     fn offloads(&self) -> Offloads;
 
     /// Opens a queue for another worker. The packets of one flow must stay in one queue.
-    ///
-    /// # Errors
-    /// `Unsupported` if the device has only one queue, or any system error.
-    fn another_queue(&self) -> io::Result<Self>;
+    /// `None` if this kind of device has only one queue, so that the node runs one worker.
+    fn another_queue(&self) -> Option<io::Result<Box<dyn Device>>> {
+        None
+    }
 
     /// Wakes the worker for as long as [`Device::recv`] has a packet or an error. A device that the
     /// system does not know owns a [`crate::poll::Wake`], and returns the readiness of that.
@@ -46,11 +42,7 @@ pub trait Device: Send + Sized + 'static {
     ///
     /// # Errors
     /// Any error means that this packet was dropped.
-    fn send<'a>(
-        &self,
-        offload: Offload,
-        parts: impl Iterator<Item = &'a [u8]>,
-    ) -> io::Result<usize>;
+    fn send(&self, offload: Offload, parts: &mut dyn Iterator<Item = &[u8]>) -> io::Result<usize>;
 }
 
 /// The offloads of a device: it segments the superpackets that we write, and completes their

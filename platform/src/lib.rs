@@ -78,6 +78,7 @@ pub mod signal;
 pub mod ssh;
 pub mod stream;
 pub mod subprocess;
+pub mod sync;
 pub mod trust;
 pub mod tun;
 pub mod udp;

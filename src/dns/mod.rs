@@ -78,9 +78,9 @@ use tokio::task::LocalSet;
 
 use crate::error::CallError;
 use crate::stack::Stack;
-use crate::sync::lock;
 use platform::dns::{bind, bind_privileged, explain};
 use platform::host::PortRedirect;
+use platform::sync::lock;
 use server::{Job, Listening, Server, Sockets};
 
 pub use authority::is_answerable;

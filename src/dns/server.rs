@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use hickory_proto::ProtoError;
 use node::Zone;
+use platform::sync::lock;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet, spawn_local};
@@ -34,7 +35,6 @@ use super::limits::{
 use super::message::{Request, ResponseSummary, Transport, parse};
 use super::resolver::Question;
 use crate::stack;
-use crate::sync::lock;
 use resolve::Step;
 
 /// The addresses and their sockets. The map is replaced as a whole, so that a change never waits

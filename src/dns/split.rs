@@ -10,12 +10,12 @@ use std::sync::Mutex;
 use arc_swap::ArcSwap;
 use hickory_proto::op::Message;
 use hickory_proto::rr::{Name, RData};
+use platform::sync::lock;
 use tokio::sync::{mpsc, oneshot};
 use wire::address::is_internet;
 
 use super::limits::{ALIAS_TARGETS_MAX, ROUTE_TIMEOUT};
 use super::rules::parse;
-use crate::sync::lock;
 
 /// Addresses that a response has given for a listed domain.
 #[derive(Debug)]

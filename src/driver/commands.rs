@@ -4,6 +4,7 @@ use super::{Driver, Rotated, params};
 use crate::dns::DnsView;
 use crate::error::{CallError, CallErrorKind, Pending};
 use crate::host::{Choice, DnsEntryView, HostManager, RequestError, consent};
+use crate::proxy::InternetGateway;
 use crate::store::StateDirectory;
 use crate::worker::vwire_devices::InternetAccess;
 use anyhow::Result;
@@ -12,6 +13,7 @@ use node::state::StateFile;
 use node::{CommandError, InviteRequest, Node};
 use platform::clock;
 use std::net::IpAddr;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 use wire::Invite;
 use wire::record::AdvertisedRoute;
@@ -137,16 +139,43 @@ impl Driver {
             .iter()
             .any(|(_, access)| *access == InternetAccess::Direct)
         {
-            self.shared
-                .open_internet(self.host.index(), self.snapshots.zone());
-            self.shared
-                .set_public_addresses(self.node.peering().public_addresses(clock::now()));
+            self.open_internet();
+            self.update_gateway(self.node.peering().public_addresses(clock::now()));
         }
         let denied = guests
             .iter()
             .filter(|(_, access)| *access == InternetAccess::Denied);
         self.host
             .keep_dns_from_internet(denied.map(|(address, _)| *address).collect());
+    }
+
+    /// Starts the gateway for [`InternetAccess::Direct`], unless it runs.
+    fn open_internet(&mut self) {
+        if self.internet.is_some() {
+            return;
+        }
+        let shared = Arc::downgrade(&self.shared);
+        let deliver = move |offload, packet: &[u8]| {
+            if let Some(shared) = shared.upgrade() {
+                shared.deliver_from_gateway(offload, packet);
+            }
+        };
+        match InternetGateway::start(self.host.index(), self.snapshots.zone(), deliver) {
+            Ok(gateway) => {
+                let gateway = self.internet.insert(Arc::new(gateway));
+                self.shared.set_gateway(gateway.clone());
+            }
+            Err(error) => {
+                tracing::error!(%error, "guests cannot reach the internet: restart the node");
+            }
+        }
+    }
+
+    /// Keeps the guests from the addresses that this machine has on the internet.
+    pub(super) fn update_gateway(&self, public_addresses: Vec<IpAddr>) {
+        if let Some(gateway) = &self.internet {
+            gateway.set_public_addresses(public_addresses);
+        }
     }
 
     /// Replaces the names that only this machine's replicas see.

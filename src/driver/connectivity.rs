@@ -25,9 +25,9 @@ use crate::reach::port_mapping::{Event, GatewayLink, MappingOutcome, Params, Por
 use crate::reach::resolve::resolve;
 use crate::reach::stun_client::{self, StunClient};
 use crate::reach::uplinks::{Uplinks, Use};
-use crate::stream::{Proxy, StreamEvent, StreamSender, StreamServer, Streams};
+use crate::stream::{Proxy, StreamEvent, StreamServer, Streams};
 use crate::sync::or_pending;
-use crate::worker::Shared;
+use crate::worker::{Shared, StreamQueues};
 
 /// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must
 /// carry out.
@@ -220,8 +220,8 @@ impl Connectivity {
     }
 
     /// Sends datagrams over streams. `None` if streams are disabled.
-    pub(super) fn sender(&self) -> Option<Arc<StreamSender>> {
-        self.streams.as_ref().map(Streams::sender)
+    pub(super) fn sender(&self) -> Option<Arc<dyn StreamQueues>> {
+        Some(self.streams.as_ref()?.sender())
     }
 
     /// The TCP port on which streams are accepted, if any.

@@ -81,7 +81,6 @@ use anyhow::Result;
 use fastpath::Backlog;
 use node::Node;
 use platform::clock;
-use platform::device::Device;
 use platform::firewall::Needs;
 use platform::host::Ending;
 use platform::underlay::Underlay;
@@ -98,6 +97,7 @@ use crate::dns::LOOKUPS_MAX;
 use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources};
 use crate::net::Network;
+use crate::proxy::InternetGateway;
 use crate::reach::nat64::Nat64Discovery;
 use crate::worker::{RELEASED_MAX, Shared, ToNode, WorkerPool};
 
@@ -121,6 +121,8 @@ pub struct Driver {
     /// The effect of the running command.
     effect: Option<Effect>,
     shared: Arc<Shared>,
+    /// Started for the first guest with direct access to the internet.
+    internet: Option<Arc<InternetGateway>>,
     underlay: Arc<dyn Underlay>,
     network: Network,
     host: HostManager,
@@ -144,7 +146,7 @@ impl Driver {
     ///
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
-    pub(crate) async fn start<D: Device>(member: Member<D>) -> Result<Self> {
+    pub(crate) async fn start(member: Member) -> Result<Self> {
         let Member {
             ignored_name,
             directory,
@@ -194,7 +196,8 @@ impl Driver {
             names,
         };
         let shared = Shared::new(
-            &mut node,
+            node.snapshot(),
+            node.drops(),
             udp,
             reach.sender(),
             guests.clone(),
@@ -209,6 +212,7 @@ impl Driver {
             host: HostManager::new(host, node.membership().claims(), params),
             firewall: Firewall::default(),
             shared: Arc::new(shared),
+            internet: None,
             services: Services::new(device.name(), network.clone(), snapshots.zone(), owners),
             lookups: Lookups::default(),
             pings: Pings::default(),

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use platform::clock;
+use platform::sync::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
@@ -21,7 +22,7 @@ use super::Driver;
 use crate::net::Network;
 use crate::proxy::Sender;
 use crate::proxy::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
-use crate::sync::{Task, lock};
+use crate::sync::Task;
 use crate::worker::Shared;
 
 /// The TCP port of the server.

@@ -83,28 +83,26 @@ impl StartParams {
 }
 
 /// The mesh interface.
-pub(crate) struct Interface<D> {
+pub(crate) struct Interface {
     /// The device that carries its packets.
-    pub device: D,
+    pub device: Box<dyn Device>,
     /// The system's index for it; 0 if the system does not know the device.
     pub index: u32,
     /// How programs reach the mesh through it.
     pub network: net::Network,
 }
 
-impl Interface<StackDevice> {
+impl Interface {
     /// The interface of a node without privileges. Its host must be [`Stack::host`].
     #[must_use]
     pub(crate) fn userspace(device: StackDevice, stack: Stack) -> Self {
         Self {
-            device,
+            device: Box::new(device),
             index: 0,
             network: net::Network::Stack(stack),
         }
     }
-}
 
-impl Interface<Tun> {
     /// Creates the TUN device for a network.
     ///
     /// # Errors
@@ -114,26 +112,26 @@ impl Interface<Tun> {
         let device = Tun::create(&interface_name(settings, network)?, queues)?;
         Ok(Self {
             index: device.index(),
-            device,
+            device: Box::new(device),
             network: net::Network::System,
         })
     }
 }
 
 /// The first step of a start: the state directory is locked, and the sockets and the device exist.
-pub(crate) struct Opened<D> {
+pub(crate) struct Opened {
     params: StartParams,
     directory: StateDirectory,
     loaded: Option<Loaded>,
     network_name: Name,
     udp: Udp,
-    interface: Interface<D>,
+    interface: Interface,
     underlay: Arc<dyn Underlay>,
     host: GuardedHost,
 }
 
 /// The second step: the machine is a member of a network, so a [`Driver`](super::Driver) can start.
-pub(crate) struct Member<D> {
+pub(crate) struct Member {
     /// Whether this start has created the network.
     pub is_new: bool,
     /// The name that was requested in vain, because the machine was a member already.
@@ -141,13 +139,13 @@ pub(crate) struct Member<D> {
     pub(super) directory: StateDirectory,
     pub(super) loaded: Loaded,
     pub(super) udp: Udp,
-    pub(super) interface: Interface<D>,
+    pub(super) interface: Interface,
     pub(super) underlay: Arc<dyn Underlay>,
     pub(super) settings: config::Settings,
     pub(super) host: GuardedHost,
 }
 
-impl<D: Device> Opened<D> {
+impl Opened {
     /// Tries everything that can fail on this machine. Creates no network, and uses no invite.
     /// `create_interface` gets the name of the network.
     ///
@@ -156,7 +154,7 @@ impl<D: Device> Opened<D> {
     pub(crate) async fn open(
         params: StartParams,
         mut host: Box<dyn Host>,
-        create_interface: impl FnOnce(&config::Settings, &Name) -> Result<Interface<D>>,
+        create_interface: impl FnOnce(&config::Settings, &Name) -> Result<Interface>,
     ) -> Result<Self> {
         let invite = params.invite();
         check_invite(&params, invite)?;
@@ -211,7 +209,7 @@ impl<D: Device> Opened<D> {
     pub(crate) async fn become_member(
         self,
         mut on_progress: impl FnMut(&Progress),
-    ) -> Result<Member<D>> {
+    ) -> Result<Member> {
         let Self {
             params,
             directory,

@@ -1,12 +1,10 @@
 //! The steps of a start, with either kind of device.
 
-use futures_util::future::LocalBoxFuture;
 use platform::system_host;
-use platform::tun::Tun;
 
 use crate::driver::{self, Driver, Interface, Progress, StartParams};
 use crate::error::CallError;
-use crate::stack::{self, StackDevice};
+use crate::stack;
 
 /// How the programs of a machine reach the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,15 +17,10 @@ pub enum Mode {
 }
 
 /// The first step of a start: the state directory is locked, and the sockets and the device exist.
-pub struct Opened(ByMode<driver::Opened<Tun>, driver::Opened<StackDevice>>);
+pub struct Opened(driver::Opened);
 
 /// The second step: the machine is a member of a network.
-pub struct Member(ByMode<driver::Member<Tun>, driver::Member<StackDevice>>);
-
-enum ByMode<T, U> {
-    Tun(Box<T>),
-    Userspace(Box<U>),
-}
+pub struct Member(driver::Member);
 
 impl Opened {
     /// Tries everything that can fail on this machine. Creates no network, and uses no invite.
@@ -36,10 +29,8 @@ impl Opened {
     /// Every reason why a node cannot run here.
     pub async fn open(params: StartParams, mode: Mode) -> Result<Self, CallError> {
         let opened = match mode {
-            Mode::Tun => ByMode::Tun(Box::new(
-                driver::Opened::open(params, system_host(), Interface::tun).await?,
-            )),
-            Mode::Userspace => ByMode::Userspace(Box::new(open_in_userspace(params).await?.0)),
+            Mode::Tun => driver::Opened::open(params, system_host(), Interface::tun).await?,
+            Mode::Userspace => open_in_userspace(params).await?.0,
         };
         Ok(Self(opened))
     }
@@ -53,13 +44,7 @@ impl Opened {
         self,
         on_progress: impl FnMut(&Progress),
     ) -> Result<Member, CallError> {
-        let member = match self.0 {
-            ByMode::Tun(opened) => ByMode::Tun(Box::new(opened.become_member(on_progress).await?)),
-            ByMode::Userspace(opened) => {
-                ByMode::Userspace(Box::new(opened.become_member(on_progress).await?))
-            }
-        };
-        Ok(Member(member))
+        Ok(Member(self.0.become_member(on_progress).await?))
     }
 }
 
@@ -67,25 +52,15 @@ impl Member {
     /// Whether this start has created the network.
     #[must_use]
     pub fn is_new(&self) -> bool {
-        match &self.0 {
-            ByMode::Tun(member) => member.is_new,
-            ByMode::Userspace(member) => member.is_new,
-        }
+        self.0.is_new
     }
 
     /// Configures the machine, and starts to move packets. Pass the result to [`run`](super::run).
     ///
     /// # Errors
     /// If the interface cannot be configured, or a thread or a file descriptor cannot be created.
-    pub fn start(self) -> LocalBoxFuture<'static, Result<Driver, CallError>> {
-        // The body of an `async fn` is compiled in the caller's crate, and the workers with it.
-        // The box keeps the packet path in this crate, which is optimised for it.
-        Box::pin(async move {
-            Ok(match self.0 {
-                ByMode::Tun(member) => Driver::start(*member).await?,
-                ByMode::Userspace(member) => Driver::start(*member).await?,
-            })
-        })
+    pub async fn start(self) -> Result<Driver, CallError> {
+        Ok(Driver::start(self.0).await?)
     }
 }
 
@@ -93,7 +68,7 @@ impl Member {
 /// reaches the mesh.
 pub(crate) async fn open_in_userspace(
     params: StartParams,
-) -> anyhow::Result<(driver::Opened<StackDevice>, stack::Stack)> {
+) -> anyhow::Result<(driver::Opened, stack::Stack)> {
     let (device, stack) = stack::open()?;
     let interface = Interface::userspace(device, stack.clone());
     let opened = driver::Opened::open(params, stack.host(), |_, _| Ok(interface)).await?;

@@ -5,10 +5,10 @@ use std::sync::Mutex;
 
 use boringtun::noise::{Tunn, TunnResult};
 use node::Remote;
+use platform::sync::lock;
 use wire::GuestKey;
 
 use super::{GuestState, Scratch};
-use crate::sync::lock;
 
 /// A guest's key and tunnel.
 pub(super) struct Guest {

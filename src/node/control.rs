@@ -21,7 +21,7 @@ use super::{Error, Result};
 use crate::dial::Dialer;
 use crate::driver::{Driver, Event, Launch, Member, Progress, Shutdown, StartParams};
 use crate::engine::{self, Extension};
-use crate::stack::{Stack, StackDevice};
+use crate::stack::Stack;
 use crate::store::{IN_MEMORY, StoreError};
 
 /// Sends commands to the thread. It does not keep the node running.
@@ -234,7 +234,7 @@ async fn run(
 async fn become_member(
     params: StartParams,
     may_be_admitted: &Cell<bool>,
-) -> Result<(Member<StackDevice>, Stack)> {
+) -> Result<(Member, Stack)> {
     let is_joining = matches!(params.launch, Launch::Join(_));
     let (opened, stack) = engine::open_in_userspace(params)
         .await

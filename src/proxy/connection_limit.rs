@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use node::Routes;
+use platform::sync::lock;
 use wire::limiter::{self, Quota};
 
 use super::limits::ClientLimits;
-use crate::sync::lock;
 
 /// Permits of which no [`Sender`] can take the last ones.
 #[derive(Debug)]

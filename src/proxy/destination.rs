@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use node::Target;
+use platform::sync::lock;
 use tokio::io::AsyncWriteExt;
 use wire::service::Protocol;
 
@@ -16,7 +17,6 @@ use super::internet::Internet;
 use super::socket::{Flow, ResetOnDrop};
 use super::{Common, Counters, DialError, header};
 use crate::net::Datagrams;
-use crate::sync::lock;
 
 /// Where the proxy sends a client.
 #[derive(Debug, Clone)]

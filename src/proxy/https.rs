@@ -19,6 +19,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use node::ServicePolicy;
+use platform::sync::lock;
 use policy::Filter;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -31,7 +32,6 @@ use super::limits::{HANDSHAKE_TIMEOUT, REQUEST_TIMEOUT};
 use super::listening::Bound;
 use super::socket::{Flow, Incoming, TcpListener};
 use super::{Common, ProxyError, Upstream};
-use crate::sync::lock;
 use application::Application;
 use exchange::Exchange;
 use names::Certified;

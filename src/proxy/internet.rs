@@ -22,6 +22,7 @@ use fastpath::GUEST_MTU;
 use node::Zone;
 use platform::device::Device;
 use platform::nat64::{DISCOVERY_NAME, unmask};
+use platform::sync::lock;
 use platform::vwire::Surroundings;
 use tokio::task::coop::consume_budget;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
@@ -34,7 +35,8 @@ use super::{DialError, ServiceProxy, UpstreamDialer};
 use crate::net::{Connection, Datagrams, Network};
 use crate::reach::resolve::resolve;
 use crate::stack::{self, Stack, StackDevice};
-use crate::sync::{Task, lock};
+use crate::sync::Task;
+use crate::worker::Gateway;
 
 /// Continues the TCP connections and UDP flows of guests. Dropping it closes them.
 pub(crate) struct InternetGateway {
@@ -89,13 +91,11 @@ impl InternetGateway {
     pub(crate) fn set_public_addresses(&self, addresses: Vec<IpAddr>) {
         self.internet.own.store(addresses.into());
     }
+}
 
-    /// Takes a packet of a guest, or a superpacket of TCP.
-    ///
-    /// # Errors
-    /// If the packet was dropped.
-    pub(crate) fn send(&self, offload: Offload, packet: &[u8]) -> io::Result<usize> {
-        lock(&self.device).send(offload, once(packet))
+impl Gateway for InternetGateway {
+    fn send(&self, offload: Offload, packet: &[u8]) -> io::Result<usize> {
+        lock(&self.device).send(offload, &mut once(packet))
     }
 }
 

@@ -57,6 +57,7 @@ use std::time::Duration;
 use node::{PublishedService, Tables, Target};
 use platform::doctor::advice::{NO_REDIRECT, list_port_users};
 use platform::host::ServiceRedirect;
+use platform::sync::lock;
 use platform::underlay::Bridge;
 use problem::Problem;
 use tokio::sync::Semaphore;
@@ -65,7 +66,7 @@ use wire::record::AdvertisedRoute;
 use wire::service::{Protocol, Version};
 
 use crate::net::Network;
-use crate::sync::{Task, lock};
+use crate::sync::Task;
 use connection_limit::NodeLimit;
 pub(crate) use connection_limit::Sender;
 use destination::{Destination, Upstream};

@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 
 use platform::listeners::{self, ServerSocket};
 use platform::process;
+use platform::sync::lock;
 use wire::service::Protocol;
 
 use super::gateway::is_own;
-use crate::sync::lock;
 
 const ROOT: u32 = 0;
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use node::{Host, Target, Zone, machine_address};
+use platform::sync::lock;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use wire::service::Protocol;
@@ -16,7 +17,6 @@ use super::gateway::is_own;
 use super::limits::{ADDRESSES_MAX, CONNECT_TIMEOUT, RESOLVE_TIMEOUT};
 use super::{Owners, Port};
 use crate::net::{Connection, Datagrams, Network};
-use crate::sync::lock;
 
 /// The targets that have last led to this machine, as text, with their addresses there.
 pub(crate) type LocalTargets = BTreeMap<String, Vec<SocketAddr>>;

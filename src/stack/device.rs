@@ -27,8 +27,6 @@ pub(crate) struct StackDevice {
 }
 
 impl Device for StackDevice {
-    const IS_MULTI_QUEUE: bool = false;
-
     /// No interface can have this name, so the node never mistakes one for its own.
     fn name(&self) -> &str {
         "user space"
@@ -36,10 +34,6 @@ impl Device for StackDevice {
 
     fn offloads(&self) -> Offloads {
         Offloads::Tcp
-    }
-
-    fn another_queue(&self) -> io::Result<Self> {
-        Err(ErrorKind::Unsupported.into())
     }
 
     fn readiness(&self) -> Readiness<'_> {
@@ -69,11 +63,7 @@ impl Device for StackDevice {
         })
     }
 
-    fn send<'a>(
-        &self,
-        offload: Offload,
-        parts: impl Iterator<Item = &'a [u8]>,
-    ) -> io::Result<usize> {
+    fn send(&self, offload: Offload, parts: &mut dyn Iterator<Item = &[u8]>) -> io::Result<usize> {
         let mut joined = self.joined.borrow_mut();
         joined.clear();
         parts.for_each(|part| joined.extend_from_slice(part));

@@ -36,9 +36,10 @@ use std::time::{Duration, Instant};
 use platform::clock;
 use platform::host::Host;
 use platform::poll::Wake;
+use platform::sync::lock;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::sync::{Task, lock, sleep_until};
+use crate::sync::{Task, sleep_until};
 use limits::{CLOSE_POLL_INTERVAL, CLOSE_TIMEOUT, QUEUED_LENGTH_MAX};
 use ports::Binding;
 

@@ -94,7 +94,7 @@ async fn pair_with(mut carry: impl FnMut(&mut Vec<u8>) -> bool + Send + 'static)
             for (from, to) in [(&first, &second), (&second, &first)] {
                 for mut packet in take(from) {
                     if carry(&mut packet) {
-                        let _dropped = to.send(Offload::NONE, once(&packet[..]));
+                        let _dropped = to.send(Offload::NONE, &mut once(&packet[..]));
                     }
                 }
             }
@@ -333,7 +333,7 @@ async fn one_source_cannot_take_all_connections() {
         device
             .send(
                 offload,
-                once(&header.write(Place::WHOLE, segment.as_flattened())[..]),
+                &mut once(&header.write(Place::WHOLE, segment.as_flattened())[..]),
             )
             .unwrap();
         !take(&device).is_empty()
@@ -350,7 +350,7 @@ async fn an_icmp_error_ends_the_attempt_to_connect() {
         let syn = take(&device).remove(0);
         let reason = wire::icmp::Unreachable::AdminProhibited;
         let error = wire::icmp::unreachable(&syn, "10.7.0.2".parse().unwrap(), reason).unwrap();
-        device.send(Offload::NONE, once(&error[..])).unwrap();
+        device.send(Offload::NONE, &mut once(&error[..])).unwrap();
     };
     let (connected, ()) = tokio::join!(biased; stack.connect(address("10.7.0.2:80")), report);
     assert_eq!(connected.unwrap_err().kind(), ErrorKind::PermissionDenied);
@@ -429,9 +429,9 @@ async fn damaged_headers_never_stop_the_stack() {
                         checksum,
                         segments: None,
                     },
-                    once(&damaged[..]),
+                    &mut once(&damaged[..]),
                 );
-                let _dropped = to.send(Offload::NONE, once(&packet[..]));
+                let _dropped = to.send(Offload::NONE, &mut once(&packet[..]));
             }
         }
     }

@@ -13,10 +13,10 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use platform::file::{has_other_names, open_in_place, version};
+use platform::sync::lock;
 use zeroize::Zeroizing;
 
 use super::{CONTENT_SIZE_MAX, Class, StateDirectory, StateFile, StoreError, frame, mirror};
-use crate::sync::lock;
 
 /// Whether the file with this name may have more than one frame.
 pub(super) fn grows(name: &str) -> bool {

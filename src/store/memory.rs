@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
 
+use platform::sync::lock;
 use zeroize::Zeroizing;
 
 use super::StateFile;
-use crate::sync::lock;
 
 /// The path of a state directory whose files are in memory. Each opening creates an empty one. No
 /// system accepts a path with a NUL, so code that bypasses [`super::StateDirectory`] can neither

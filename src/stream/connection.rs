@@ -23,8 +23,8 @@ use super::limits::{DATAGRAM_LENGTH_MAX, READ_SIZE, SEND_QUEUE_MAX, WRITE_SIZE};
 use super::outbound::Registered;
 use super::upgrade::{self, Answered, UpgradeError};
 use super::{CloseReason, Shared, StreamEvent, tls};
-use crate::sync::lock;
 use platform::clock;
+use platform::sync::lock;
 use wire::limiter::Permit;
 
 /// A TCP connection, with or without TLS.

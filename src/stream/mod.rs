@@ -25,16 +25,17 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use node::StreamAddress;
+use platform::sync::lock;
 use tokio::sync::mpsc;
 
 use crate::reach::uplinks::Uplinks;
-use crate::sync::{Task, lock};
+use crate::sync::Task;
 use admission::ConnectionLimiter;
 use dial::Dial;
 use limits::{EVENTS_MAX, Timing};
 
 pub(crate) use dial::DialError;
-pub(crate) use outbound::StreamSender;
+use outbound::StreamSender;
 pub(crate) use proxy::Proxy;
 pub(crate) use server::StreamServer;
 pub use web::WebConnector;

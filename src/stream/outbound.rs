@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::{Notify, mpsc};
 
 use super::limits::{BACKLOG_BYTES, DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
+use crate::worker::StreamQueues;
 
 /// The reason why a datagram was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -48,16 +49,6 @@ impl StreamSender {
             self.dropped.fetch_add(1, Relaxed);
         }
         queued
-    }
-
-    /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should
-    /// keep the next ones.
-    #[must_use]
-    pub(crate) fn has_backlog(&self, number: u32) -> bool {
-        self.table
-            .load()
-            .get(&number)
-            .is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 
     /// The number of datagrams that [`StreamSender::try_send`] has rejected, on all streams since
@@ -105,6 +96,19 @@ impl StreamSender {
         if let Some(queue) = self.table.load().get(&number) {
             queue.stop.notify_one();
         }
+    }
+}
+
+impl StreamQueues for StreamSender {
+    fn queue(&self, number: u32, bytes: Vec<u8>) -> bool {
+        self.try_send(number, bytes).is_ok()
+    }
+
+    fn has_backlog(&self, number: u32) -> bool {
+        self.table
+            .load()
+            .get(&number)
+            .is_some_and(|queue| queue.bytes.load(Relaxed) > BACKLOG_BYTES)
     }
 }
 

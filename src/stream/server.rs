@@ -12,8 +12,8 @@ use wire::address::is_local;
 use super::connection::{self, Accepted};
 use super::limits::{ACCEPT_PAUSE, BACKLOG};
 use super::{Shared, tls};
-use crate::sync::lock;
 use platform::clock;
+use platform::sync::lock;
 
 /// A TCP socket that accepts streams.
 pub(crate) struct StreamServer {

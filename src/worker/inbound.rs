@@ -9,9 +9,9 @@ use wire::offload::Offload;
 
 use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
 use crate::reach::stun::{self, looks_like_stun};
-use crate::sync::lock;
 use platform::clock;
-use platform::device::{Device, Offloads};
+use platform::device::Offloads;
+use platform::sync::lock;
 use platform::udp::{Family, SEGMENT_BATCHES_MAX};
 
 /// Consecutive datagrams of a batch to forward to the same remote in one system call.
@@ -31,7 +31,7 @@ impl Forwarded {
     }
 }
 
-impl<D: Device> Worker<D> {
+impl Worker {
     pub(super) fn drain_udp(
         &self,
         tables: &Tables,
@@ -223,14 +223,14 @@ impl<D: Device> Worker<D> {
     }
 
     /// Writes a packet to the host's device. Completes the checksum first if the device does not.
-    pub(super) fn write<'a>(&self, offload: Offload, parts: impl Iterator<Item = &'a [u8]>) {
+    pub(super) fn write<'a>(&self, offload: Offload, mut parts: impl Iterator<Item = &'a [u8]>) {
         let written = if offload != Offload::NONE && self.device.offloads() == Offloads::None {
             let mut packet = parts.flatten().copied().collect::<Vec<u8>>();
             fastpath::complete(offload, &mut packet);
             self.device
-                .send(Offload::NONE, std::iter::once(&packet[..]))
+                .send(Offload::NONE, &mut std::iter::once(&packet[..]))
         } else {
-            self.device.send(offload, parts)
+            self.device.send(offload, &mut parts)
         };
         if written.is_err() {
             self.shared.drops.count(DropReason::SendError);

@@ -1,22 +1,28 @@
 //! Applies the [`InternetAccess`] of a wire's guest to its packets.
 
+use std::io;
 use std::iter::once;
-use std::net::IpAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use arc_swap::ArcSwap;
 use fastpath::whole_packets;
-use node::{DropReason, Port, Tables, Zone};
-use platform::device::Device;
+use node::{DropReason, Port, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::Offload;
 use wire::packet::{Packet, protocol};
 
 use super::vwire_devices::InternetAccess;
 use super::{Sending, Shared, Worker};
-use crate::proxy::InternetGateway;
 
-impl<D: Device> Worker<D> {
+/// The way to the internet for guests with [`InternetAccess::Direct`].
+pub(crate) trait Gateway: Send + Sync {
+    /// Takes a packet of a guest, or a superpacket of TCP.
+    ///
+    /// # Errors
+    /// If the packet was dropped.
+    fn send(&self, offload: Offload, packet: &[u8]) -> io::Result<usize>;
+}
+
+impl Worker {
     /// Sends a packet of the guest at this position.
     pub(super) fn send_of_guest(
         &self,
@@ -76,45 +82,24 @@ impl<D: Device> Worker<D> {
 }
 
 impl Shared {
-    /// Starts the gateway for [`InternetAccess::Direct`], unless it runs. `mesh_index` is that of
-    /// the node's interface.
-    pub(crate) fn open_internet(self: &Arc<Self>, mesh_index: u32, zone: Arc<ArcSwap<Zone>>) {
-        if self.internet.get().is_some() {
-            return;
-        }
-        let shared = Arc::downgrade(self);
-        let deliver = move |offload, packet: &[u8]| {
-            deliver_reply(&shared, offload, packet).unwrap_or_default()
-        };
-        match InternetGateway::start(mesh_index, zone, deliver) {
-            Ok(gateway) => drop(self.internet.set(gateway)),
-            Err(error) => {
-                tracing::error!(%error, "guests cannot reach the internet: restart the node")
-            }
-        }
+    /// Sets the gateway, unless there is one.
+    pub(crate) fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
+        self.internet.get_or_init(|| gateway);
     }
 
-    /// Keeps the guests from the addresses that this machine has on the internet.
-    pub(crate) fn set_public_addresses(&self, addresses: Vec<IpAddr>) {
-        if let Some(gateway) = self.internet.get() {
-            gateway.set_public_addresses(addresses);
-        }
+    /// Writes a packet from the gateway to its guest's device. `None` if the guest is gone or has
+    /// lost its access.
+    pub(crate) fn deliver_from_gateway(&self, offload: Offload, packet: &[u8]) -> Option<()> {
+        let port = self
+            .tables
+            .load()
+            .port(Packet::parse(packet).ok()?.destination)?;
+        self.devices.with(port, |to| {
+            (to.internet() == InternetAccess::Direct).then_some(())?;
+            to.device
+                .send(offload, once(packet))
+                .ok()
+                .map(|_| to.counters.rx.count(packet.len()))
+        })?
     }
-}
-
-/// Writes a packet from the internet to its guest's device. `None` if the guest is gone or has lost
-/// its access.
-fn deliver_reply(shared: &Weak<Shared>, offload: Offload, packet: &[u8]) -> Option<()> {
-    let shared = shared.upgrade()?;
-    let port = shared
-        .tables
-        .load()
-        .port(Packet::parse(packet).ok()?.destination)?;
-    shared.devices.with(port, |to| {
-        (to.internet() == InternetAccess::Direct).then_some(())?;
-        to.device
-            .send(offload, once(packet))
-            .ok()
-            .map(|_| to.counters.rx.count(packet.len()))
-    })?
 }

@@ -34,14 +34,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::{Result, anyhow};
 use arc_swap::ArcSwap;
 use fastpath::{Arrival, Backlog, Coalescer, Joins, Opened, RUN_MAX, SegmentBatches, SlowInput};
-use node::{DropReason, Drops, Node, Port, Remote, Tables};
+use node::{DropReason, Drops, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
 use crate::guests::{Guests, Scratch};
-use crate::proxy::InternetGateway;
 use crate::reach::stun;
-use crate::stream::StreamSender;
 use pacing::{Load, PAUSE, Priority};
 use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
@@ -50,7 +48,9 @@ use shaping::{Shaping, Shard};
 use vwire_devices::Devices;
 use wire::limiter::PrefixLimiter;
 
+pub(crate) use internet::Gateway;
 pub(crate) use pool::{WorkerPool, count};
+pub(crate) use streamed::StreamQueues;
 
 /// Maximum number of packets that wait for the first worker: many times the number that one peer
 /// stages.
@@ -108,7 +108,7 @@ pub(crate) struct Shared {
     /// Counts each [`ToNode::Slow`] until the control thread takes it.
     pub(crate) backlog: Backlog,
     /// Sends datagrams over TCP.
-    pub(crate) streams: Option<Arc<StreamSender>>,
+    pub(crate) streams: Option<Arc<dyn StreamQueues>>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
     pub(crate) too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
@@ -121,8 +121,7 @@ pub(crate) struct Shared {
     pub(crate) guests: Arc<Guests>,
     /// The devices of wires.
     pub(crate) devices: Arc<Devices>,
-    /// Started for the first guest with direct access to the internet.
-    internet: OnceLock<InternetGateway>,
+    internet: OnceLock<Arc<dyn Gateway>>,
     /// Limits how many STUN requests we answer.
     pub(crate) stun_budget: Mutex<PrefixLimiter>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
@@ -138,9 +137,10 @@ impl Shared {
     /// # Errors
     /// If the process lacks the resources for its workers.
     pub(crate) fn new(
-        node: &mut Node,
+        tables: Arc<Tables>,
+        drops: Arc<Drops>,
         udp: Udp,
-        streams: Option<Arc<StreamSender>>,
+        streams: Option<Arc<dyn StreamQueues>>,
         guests: Arc<Guests>,
         to_worker: mpsc::SyncSender<ToWorker>,
         settings: &config::Settings,
@@ -148,13 +148,13 @@ impl Shared {
         let workers = count(settings.interface.workers).get();
         Ok(Self {
             udp,
-            tables: ArcSwap::new(node.snapshot()),
-            drops: node.drops(),
+            tables: ArcSwap::new(tables),
             backlog: Backlog::default(),
             streams,
             too_long_reported: AtomicBool::new(false),
             guests,
-            shards: shaping::shards(workers, &node.drops()),
+            shards: shaping::shards(workers, &drops),
+            drops,
             to_worker,
             devices: Arc::new(Devices::new(workers)?),
             internet: OnceLock::new(),
@@ -220,7 +220,7 @@ impl Shared {
             Remote::Stream(number) => self
                 .streams
                 .as_ref()
-                .is_some_and(|streams| streams.try_send(number, bytes.to_vec()).is_ok()),
+                .is_some_and(|streams| streams.queue(number, bytes.to_vec())),
             // Circuits are resolved earlier: their datagrams are sent to the first hop.
             Remote::Circuit(_) => false,
         };
@@ -248,8 +248,8 @@ impl Lane {
 }
 
 /// The state of one worker.
-struct Worker<D> {
-    device: D,
+struct Worker {
+    device: Box<dyn Device>,
     lane: Lane,
     shared: Arc<Shared>,
     to_node: tokio::sync::mpsc::Sender<ToNode>,
@@ -293,7 +293,7 @@ impl Buffers {
     }
 }
 
-impl<D: Device> Worker<D> {
+impl Worker {
     /// Moves packets until the worker is stopped or the interface is gone.
     fn run(&self) -> Result<()> {
         let mut buffers = Buffers::new(self.device.offloads(), self.shared.shards.len());

@@ -9,7 +9,6 @@ use node::{DropReason, Remote};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::{Buffers, READ_BYTES_MAX, READS_MAX, Sending, Shared, ToNode, Worker};
-use platform::device::Device;
 use platform::udp::SendMode;
 
 impl Shared {
@@ -32,7 +31,7 @@ impl Shared {
     }
 }
 
-impl<D: Device> Worker<D> {
+impl Worker {
     /// Passes the packets of a device to `send`. Fails if the device is gone.
     pub(super) fn drain(
         &self,

@@ -1,5 +1,6 @@
 //! The workers of a node. They start together, and when one stops, all stop.
 
+use std::io;
 use std::num::NonZeroUsize;
 use std::sync::mpsc;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -34,22 +35,21 @@ impl WorkerPool {
     ///
     /// # Errors
     /// When a thread cannot be started.
-    pub(crate) fn start<D: Device>(
-        device: D,
+    pub(crate) fn start(
+        device: Box<dyn Device>,
         shared: &Arc<Shared>,
         to_node: &tokio::sync::mpsc::Sender<ToNode>,
         from_node: mpsc::Receiver<ToWorker>,
     ) -> Result<Self> {
         let mut workers = vec![];
-        let count = if D::IS_MULTI_QUEUE {
-            shared.wakes.len()
-        } else {
-            1
-        };
+        let count = shared.wakes.len();
 
         // The further queues are opened from `device`, so the first worker takes it last.
         for number in 1..count {
-            match further(&device, shared) {
+            let Some(queue) = device.another_queue() else {
+                break;
+            };
+            match with_lane(queue, shared) {
                 Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
                 Err(error) => {
                     tracing::warn!("continuing with {number} of {count} workers: {error}");
@@ -76,7 +76,7 @@ impl WorkerPool {
         Ok(worker_pool)
     }
 
-    fn add(&mut self, worker: Worker<impl Device>) -> Result<()> {
+    fn add(&mut self, worker: Worker) -> Result<()> {
         let name = format!("worker-{}", worker.lane.number());
         let run = move || {
             // Stop all workers even if this one fails: datagrams for its sockets would be lost,
@@ -109,9 +109,9 @@ impl WorkerPool {
     }
 }
 
-/// A queue and sockets for an additional worker.
-fn further<D: Device>(device: &D, shared: &Shared) -> Result<(D, FurtherLane)> {
-    Ok((device.another_queue()?, shared.udp.open_lane()?))
+/// Adds the sockets to the queue of an additional worker.
+fn with_lane<Q>(queue: io::Result<Q>, shared: &Shared) -> Result<(Q, FurtherLane)> {
+    Ok((queue?, shared.udp.open_lane()?))
 }
 
 /// Stops all workers when it is dropped.

@@ -15,11 +15,10 @@ use wire::packet::Packet;
 use wire::reset::tcp_reset;
 
 use super::{Buffers, Sending, ToNode, Worker};
-use crate::sync::lock;
 use platform::clock;
-use platform::device::Device;
+use platform::sync::lock;
 
-impl<D: Device> Worker<D> {
+impl Worker {
     /// Sends a packet that entered through a port to its peer, or to another port.
     pub(super) fn send_packet(
         &self,

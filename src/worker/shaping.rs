@@ -12,9 +12,8 @@ use fastpath::{Arrival, Deliveries, Queued, Shaper};
 use node::Drops;
 
 use super::{Buffers, READ_BYTES_MAX, ToNode, Worker};
-use crate::sync::lock;
 use platform::clock;
-use platform::device::Device;
+use platform::sync::lock;
 
 /// A shaper, and the number of the worker that keeps its timer.
 pub(super) struct Shard {
@@ -67,7 +66,7 @@ impl Shaping {
     }
 }
 
-impl<D: Device> Worker<D> {
+impl Worker {
     /// Passes the inputs to the shapers, sends what is due, and delivers the packets that are
     /// ready.
     #[inline]

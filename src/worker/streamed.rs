@@ -1,10 +1,20 @@
-//! Datagrams that arrive over TCP. The control thread runs the fast path for them, and the first
+//! Datagrams over TCP. The control thread runs the fast path for those that arrive, and the first
 //! worker writes their packets.
 
 use fastpath::{Inbound, SlowInput, inbound};
 use node::{DropReason, Remote};
 
 use super::{Shared, ToWorker};
+
+/// The outbound queues of the streams. No method ever waits.
+pub(crate) trait StreamQueues: Send + Sync {
+    /// Queues a datagram for the stream with this number. Returns false if it was dropped.
+    fn queue(&self, number: u32, bytes: Vec<u8>) -> bool;
+
+    /// Whether datagrams wait in the queue of a stream, so that a sender with its own queue should
+    /// keep the next ones.
+    fn has_backlog(&self, number: u32) -> bool;
+}
 
 impl Shared {
     /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is

@@ -11,7 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use node::{Port, VwireEnd};
 use wire::record::GUESTS_MAX;
 
-use crate::sync::lock;
+use platform::sync::lock;
 use platform::vwire::{DeviceSet, VwireDevice};
 
 /// Ends on one node. systemd passes the names of their descriptors in one variable of at most 128

@@ -8,9 +8,8 @@ use wire::offload::{OFFLOAD_LENGTH, Offload};
 
 use super::vwire_devices::{Attached, Target};
 use super::{Buffers, PAUSE, Sending, ToNode, Worker};
-use platform::device::Device;
 
-impl<D: Device> Worker<D> {
+impl Worker {
     /// Reads packets from some ready devices and sends them.
     pub(super) fn drain_vwires(&self, buffers: &mut Buffers) {
         let ready = self.shared.devices.ready(self.lane.number());

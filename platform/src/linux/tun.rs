@@ -101,13 +101,10 @@ impl Tun {
 }
 
 impl Device for Tun {
-    const IS_MULTI_QUEUE: bool = true;
-
     fn name(&self) -> &str {
         &self.name
     }
 
-    #[inline]
     fn offloads(&self) -> Offloads {
         match (self.device.tcp_gso(), self.device.udp_gso()) {
             (false, _) => Offloads::None,
@@ -117,14 +114,15 @@ impl Device for Tun {
     }
 
     /// Fails unless the interface was created with [`Queues::Several`], and has offload.
-    fn another_queue(&self) -> io::Result<Self> {
-        let device = self.device.try_clone()?;
-        device.set_nonblocking(true)?;
-        Ok(Self {
-            device,
-            name: self.name.clone(),
-            index: self.index,
-        })
+    fn another_queue(&self) -> Option<io::Result<Box<dyn Device>>> {
+        Some(self.device.try_clone().and_then(|device| {
+            device.set_nonblocking(true)?;
+            Ok(Box::new(Self {
+                device,
+                name: self.name.clone(),
+                index: self.index,
+            }) as _)
+        }))
     }
 
     fn readiness(&self) -> Readiness<'_> {
@@ -132,7 +130,6 @@ impl Device for Tun {
     }
 
     /// The length is 0 if the kernel's header is invalid.
-    #[inline]
     fn recv(&self, buffer: &mut [u8]) -> io::Result<(Offload, usize)> {
         if self.offloads() == Offloads::None {
             return Ok((
@@ -145,11 +142,7 @@ impl Device for Tun {
 
     /// Fails with `InvalidInput` if this is not an IP packet, and with EIO while the interface is
     /// down.
-    fn send<'a>(
-        &self,
-        offload: Offload,
-        parts: impl Iterator<Item = &'a [u8]>,
-    ) -> io::Result<usize> {
+    fn send(&self, offload: Offload, parts: &mut dyn Iterator<Item = &[u8]>) -> io::Result<usize> {
         let header = (self.offloads() != Offloads::None).then_some(offload);
         super::vwire::write(self.device.as_fd(), header, parts)
     }

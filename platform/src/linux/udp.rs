@@ -7,13 +7,14 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
 use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
 use socket2::Socket;
 
+use crate::sync::lock;
 use crate::udp::{Fragmenting, RECEIVE_SIZE, ReceiveBuffers, SEGMENT_BATCHES_MAX};
 use fragmenting::set_fragmenting;
 
@@ -127,7 +128,7 @@ impl FamilySocket {
         fragmenting: Fragmenting,
         act: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let _changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _changing = lock(&self.changing);
         let result = set_fragmenting(&self.socket, self.local, fragmenting).and_then(|()| act());
         set_fragmenting(&self.socket, self.local, Fragmenting::WhereKnown)?;
         result

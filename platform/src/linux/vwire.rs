@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ffi::c_uint;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
@@ -12,6 +12,8 @@ use rustix::fs::{FileType, fstat, makedev};
 use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use tokio::sync::watch;
 use wire::offload::{OFFLOAD_LENGTH, Offload, RUN_MAX};
+
+use crate::sync::lock;
 
 pub use super::netlink::Surroundings;
 
@@ -166,7 +168,7 @@ fn closing() -> MutexGuard<'static, Closing> {
         queue: VecDeque::new(),
         threads: 0,
     });
-    CLOSING.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&CLOSING)
 }
 
 impl Drop for VwireDevice {

@@ -112,18 +112,12 @@ fn refusal(error: io::Error, name: &str) -> anyhow::Error {
 }
 
 impl Device for Tun {
-    const IS_MULTI_QUEUE: bool = false;
-
     fn name(&self) -> &str {
         &self.link.name
     }
 
     fn offloads(&self) -> Offloads {
         Offloads::None
-    }
-
-    fn another_queue(&self) -> io::Result<Self> {
-        Err(ErrorKind::Unsupported.into())
     }
 
     fn readiness(&self) -> Readiness<'_> {
@@ -152,7 +146,7 @@ impl Device for Tun {
         Err(ErrorKind::Interrupted.into())
     }
 
-    fn send<'a>(&self, _: Offload, mut parts: impl Iterator<Item = &'a [u8]>) -> io::Result<usize> {
+    fn send(&self, _: Offload, parts: &mut dyn Iterator<Item = &[u8]>) -> io::Result<usize> {
         let first = parts.next().unwrap_or_default();
         let Some(second) = parts.next() else {
             return self.write(first);

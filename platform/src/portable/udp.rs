@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use socket2::{SockRef, Socket};
 
 use super::diversion;
 use super::sockets::{ANY_INTERFACE, ignore_resets, send_through, set_fragmenting};
+use crate::sync::lock;
 use crate::udp::{Fragmenting, RECEIVE_SIZE, ReceiveBuffers, SEGMENT_BATCHES_MAX};
 
 /// One UDP socket.
@@ -103,7 +104,7 @@ impl FamilySocket {
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        self.sending.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sending)
     }
 
     /// Sends past the routes of the mesh. The caller must hold the lock.

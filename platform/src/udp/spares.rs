@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use wire::SocketId;
@@ -16,6 +16,7 @@ use super::pair::{PortUse, bind_socket};
 use super::{BindError, Family, SOCKET_BUFFER_SIZE};
 use crate::network::udp::FamilySocket;
 use crate::poll::{SocketSet, Token};
+use crate::sync::lock;
 
 /// Maximum number of spare sockets: the 256 of a birthday attack on a NAT's ports, and some that
 /// are in use. This is less than a third of the default `ulimit -n` of 1024.
@@ -48,10 +49,7 @@ impl Spares {
             return Err(io::ErrorKind::InvalidInput.into());
         }
 
-        let _replacing = self
-            .replacing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
         let now = self.table.load();
         if now.contains_key(&id) {
             return Err(io::ErrorKind::AlreadyExists.into());
@@ -84,10 +82,7 @@ impl Spares {
         port: u16,
         set: &SocketSet,
     ) {
-        let _replacing = self
-            .replacing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
 
         let mut table = Table::clone(&self.table.load());
         let mut is_changed = false;
@@ -137,10 +132,7 @@ impl Spares {
 
     /// See [`super::Udp::keep_uplinks`]. `indices` has the index of each interface, if it exists.
     pub(super) fn keep_uplinks(&self, indices: &[Option<u32>], set: &SocketSet) -> Vec<SocketId> {
-        let _replacing = self
-            .replacing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
 
         let mut wanted = BTreeMap::new();
         for (number, index) in (0..)
@@ -190,10 +182,7 @@ impl Spares {
 
     /// See [`super::Udp::close_spare`].
     pub(super) fn close(&self, id: SocketId, set: &SocketSet) {
-        let _replacing = self
-            .replacing
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let _replacing = lock(&self.replacing);
         let mut table = Table::clone(&self.table.load());
         if let Some(half) = table.remove(&id) {
             // Remove it explicitly: if another thread is reading from the socket, its descriptor

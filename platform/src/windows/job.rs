@@ -3,7 +3,7 @@
 #![expect(unsafe_code, reason = "the standard library knows no jobs")]
 
 use std::os::windows::io::{AsRawHandle, OwnedHandle};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::{io, ptr};
 
 use windows_sys::Win32::System::JobObjects::{
@@ -15,6 +15,7 @@ use windows_sys::Win32::System::JobObjects::{
 use windows_sys::Win32::System::Threading::GetCurrentProcess;
 
 use super::call::{check, own};
+use crate::sync::lock;
 
 /// The job and its limits. The system closes it when this process ends.
 static JOB: Mutex<Option<Job>> = Mutex::new(None);
@@ -44,7 +45,7 @@ pub(super) fn limit_cpu(ticks: i64) -> io::Result<()> {
 }
 
 fn limit(flag: u32, set: impl FnOnce(&mut JOBOBJECT_EXTENDED_LIMIT_INFORMATION)) -> io::Result<()> {
-    let mut job = JOB.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut job = lock(&JOB);
     let Job { handle, limits } = match &mut *job {
         Some(job) => job,
         None => job.insert(enter()?),

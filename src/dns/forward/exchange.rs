@@ -10,8 +10,8 @@ use crate::dns::counters::Counters;
 use crate::dns::limits::{INVALID_ANSWERS_MAX, UPSTREAM_ANSWER_LENGTH_MAX};
 use crate::dns::message::{HEADER_LENGTH, Request, Transport};
 use crate::net::Network;
-use crate::sync::lock;
 use platform::entropy;
+use platform::sync::lock;
 
 /// Length of the id at the start of the header, in bytes.
 const ID_LENGTH: usize = 2;

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use platform::sync::lock;
 use tokio::task::spawn_local;
 
 use super::{Response, Server, tcp};
 use crate::dns::limits::QUESTION_LENGTH_MAX;
 use crate::dns::message::Transport;
 use crate::stack::{TcpListener, UdpSocket};
-use crate::sync::lock;
 
 /// Serves both sockets until the node stops. The tasks that it spawns end with the server's thread.
 pub(super) async fn serve(server: Rc<Server>, udp: UdpSocket, tcp: TcpListener) {

@@ -7,6 +7,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::CNAME;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use node::Zone;
+use platform::sync::lock;
 use tokio::sync::oneshot;
 
 use super::Server;
@@ -18,7 +19,6 @@ use crate::dns::forward::is_upstream_failure;
 use crate::dns::limits::{ALIAS_TTL_S, LOOKUP_TIMEOUT, STEPS_MAX};
 use crate::dns::message::{Request, Transport};
 use crate::dns::rules::Found;
-use crate::sync::lock;
 
 /// The next step towards a response.
 pub(super) enum Step {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
 
+use platform::sync::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -12,7 +13,6 @@ use super::{Permit, Response, Server};
 use crate::dns::limits::{QUESTION_LENGTH_MAX, TCP_IDLE};
 use crate::dns::message::Transport;
 use crate::socket::accept_all;
-use crate::sync::lock;
 
 /// Accepts connections on one socket, forever. Dropping the future closes them.
 pub(super) async fn serve(server: &Rc<Server>, listener: &TcpListener) {

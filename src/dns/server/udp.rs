@@ -6,13 +6,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use platform::sync::lock;
 use tokio::task::JoinSet;
 
 use super::{Response, Server, Sockets};
 use crate::dns::limits::{QUESTION_LENGTH_MAX, UDP_ANSWER_LENGTH_MAX, UDP_BATCH};
 use crate::dns::message::Transport;
 use crate::socket::SOCKET_RETRY_DELAY;
-use crate::sync::lock;
 
 /// Serves one socket, forever. Queries are answered immediately, without a task or a timer, unless
 /// the response depends on other servers or members.

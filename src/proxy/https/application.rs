@@ -14,6 +14,7 @@ use hyper::StatusCode;
 use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use platform::sync::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
@@ -29,7 +30,6 @@ use crate::proxy::limits::{
     STREAM_WINDOW_SMALL, WINDOWS_PER_APPLICATION,
 };
 use crate::proxy::socket::Flow;
-use crate::sync::lock;
 use crate::tls::{self, HTTP_1, HTTP_2};
 
 /// The connection preface of HTTP/2, and an empty SETTINGS frame (RFC 9113 section 3.4).

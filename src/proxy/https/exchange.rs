@@ -26,6 +26,7 @@ use hyper::upgrade::{self, OnUpgrade};
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version, server};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use platform::reverse_proxy::{self, append};
+use platform::sync::lock;
 use tokio::io::copy_bidirectional;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -41,7 +42,6 @@ use crate::proxy::limits::{
     DRAIN_TIMEOUT, HEAD_LENGTH_MAX, REQUEST_TIMEOUT, STREAM_WINDOW_SMALL, STREAMS_MAX,
 };
 use crate::proxy::socket::Flow;
-use crate::sync::lock;
 use crate::tls::HTTP_2;
 
 /// Clients cannot send headers whose names start with this.

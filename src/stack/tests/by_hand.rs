@@ -59,7 +59,7 @@ impl Caller {
                     checksum,
                     segments: None,
                 },
-                once(&packet[..]),
+                &mut once(&packet[..]),
             )
             .unwrap();
     }

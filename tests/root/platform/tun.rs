@@ -44,14 +44,14 @@ fn udp_packet(source: (Ipv4Addr, u16), destination: (Ipv4Addr, u16), content: &[
 }
 
 fn send(tun: &Tun, packet: &[u8]) -> std::io::Result<usize> {
-    tun.send(Offload::NONE, std::iter::once(packet))
+    tun.send(Offload::NONE, &mut std::iter::once(packet))
 }
 
 #[test]
 fn flows_are_spread_over_the_queues() {
     alone_with_netlink(|netlink| async move {
         let first = Tun::create("hm-test", Queues::Several).unwrap();
-        let second = first.another_queue().unwrap();
+        let second = first.another_queue().unwrap().unwrap();
         let addresses = ["10.77.0.1/24".parse().unwrap()];
         netlink
             .configure("hm-test", &addresses, 1380)
@@ -66,7 +66,7 @@ fn flows_are_spread_over_the_queues() {
                 .send_to(b"flow", (them, 7))
                 .unwrap();
         }
-        let flows = [&first, &second].map(|tun| {
+        let flows = [&first, &*second].map(|tun| {
             let mut buffer = [0; 2048];
             let packets = std::iter::from_fn(|| tun.recv(&mut buffer).ok());
             packets.filter(|(_, length)| *length == 32).count()
@@ -77,7 +77,7 @@ fn flows_are_spread_over_the_queues() {
     alone(|| {
         let only = Tun::create("hm-test", Queues::One).unwrap();
         assert!(
-            only.another_queue().is_err(),
+            only.another_queue().unwrap().is_err(),
             "a single-queue device must refuse another queue"
         );
     });
@@ -199,7 +199,7 @@ fn superpackets_cross_both_ways() {
             segments,
         };
         let parts = [&joined[..528], &joined[528..1000], &joined[1000..]];
-        tun.send(offload, parts.into_iter()).unwrap();
+        tun.send(offload, &mut parts.into_iter()).unwrap();
         let mut buffer = [0; 2000];
         for byte in 1..=3 {
             let (length, _) = program.recv_from(&mut buffer).unwrap();

@@ -36,7 +36,7 @@ mod underlay;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use futures_util::TryStreamExt;
 use ipnet::IpNet;
@@ -49,6 +49,7 @@ use rtnetlink::{Handle, RouteMessageBuilder};
 use rustix::io::Errno;
 use tokio::task::AbortHandle;
 
+use crate::sync::lock;
 use crate::underlay::is_choosable;
 
 pub use configure::InterfaceRepair;
@@ -139,7 +140,7 @@ impl Netlink {
         request: RouteNetlinkMessage,
         action: &str,
     ) -> io::Result<Vec<RouteNetlinkMessage>> {
-        let socket = self.dumps.lock().unwrap_or_else(PoisonError::into_inner);
+        let socket = lock(&self.dumps);
         route_dump::exchange(&socket, request, NLM_F_DUMP)
             .map_err(|error| io::Error::other(format!("{action} failed: {error}")))
     }
@@ -149,7 +150,7 @@ impl Netlink {
     fn dump_routes(&self) -> io::Result<Vec<RouteMessage>> {
         let v4 = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let v6 = RouteMessageBuilder::<Ipv6Addr>::new().build();
-        let socket = self.dumps.lock().unwrap_or_else(PoisonError::into_inner);
+        let socket = lock(&self.dumps);
         let mut routes = Vec::new();
         for family in [v4, v6] {
             match route_dump::dump(&socket, family) {

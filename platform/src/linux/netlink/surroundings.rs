@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use rtnetlink::RouteMessageBuilder;
@@ -19,6 +19,7 @@ use rtnetlink::packet_route::route::{
 };
 
 use super::{address_of, ip_of, output_of, route_dump};
+use crate::sync::lock;
 
 /// VPNs cover the internet with two routes of this length, which take precedence over a default
 /// route.
@@ -121,11 +122,7 @@ impl Surroundings {
         request: RouteNetlinkMessage,
         flags: u16,
     ) -> io::Result<Vec<RouteNetlinkMessage>> {
-        route_dump::exchange(
-            &self.socket.lock().unwrap_or_else(PoisonError::into_inner),
-            request,
-            flags,
-        )
+        route_dump::exchange(&lock(&self.socket), request, flags)
     }
 }
 

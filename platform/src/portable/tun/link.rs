@@ -3,13 +3,14 @@
 
 use std::io;
 use std::net::UdpSocket;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use ipnet::IpNet;
 use tun_rs::SyncDevice;
 
 use crate::portable::diversion;
+use crate::sync::lock;
 
 /// Windows takes up to three seconds until a new address can be bound. We check it this often...
 const BIND_ATTEMPTS: usize = 100;
@@ -33,7 +34,7 @@ impl Link {
             index: device.if_index()?,
             device,
         });
-        let mut links = LINKS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = lock(&LINKS);
         links.retain(|other| other.strong_count() > 0);
         links.push(Arc::downgrade(&link));
         Ok(link)
@@ -41,7 +42,7 @@ impl Link {
 
     /// The interface of this process with this name.
     pub(in crate::portable) fn find(name: &str) -> Option<Arc<Self>> {
-        let links = LINKS.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = lock(&LINKS);
         links
             .iter()
             .filter_map(Weak::upgrade)

@@ -4,11 +4,12 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use super::Link;
 use crate::poll::{Readiness, Wake};
+use crate::sync::lock;
 
 /// Maximum length of an IP packet in bytes.
 const PACKET_LENGTH_MAX: usize = 65_535;
@@ -69,7 +70,7 @@ impl Reader {
 
     /// Reads one packet, or fails with `WouldBlock`.
     pub(super) fn recv(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turn = lock(&self.turn);
         if turn.held.is_some() {
             let outcome = self.link.device.try_recv(buffer);
             if outcome
