@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use worker::stun;
 
 pub use crate::dns::fuzz::message as dns;
 pub use crate::proxy::prepare_https_request;
-pub use crate::reach::stun::request as stun_request;
 pub use crate::stream::fuzz::stream;
+pub use worker::stun::request as stun_request;
 
 use crate::dns::world::RANGES;
 use crate::dns::{Dns, Domain, Forwarding};
-use crate::reach::stun;
 
 /// Treats the bytes as a STUN request and as a response. Returns whether they are either.
 #[must_use]

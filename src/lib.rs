@@ -45,7 +45,6 @@ mod error;
 mod flow_table;
 #[doc(hidden)]
 pub mod fuzz;
-mod guests;
 mod health;
 mod host;
 mod net;
@@ -60,7 +59,6 @@ mod store;
 mod stream;
 mod sync;
 mod tls;
-mod worker;
 
 pub use node::{
     Builder, Error, Identity, Instance, InviteTerms, Listener, Node, Result, Service, TcpStream,

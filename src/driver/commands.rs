@@ -6,7 +6,6 @@ use crate::error::{CallError, CallErrorKind, Pending};
 use crate::host::{Choice, DnsEntryView, HostManager, RequestError, consent};
 use crate::proxy::InternetGateway;
 use crate::store::StateDirectory;
-use crate::worker::vwire_devices::InternetAccess;
 use anyhow::Result;
 use ipnet::IpNet;
 use node::state::StateFile;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use wire::Invite;
 use wire::record::AdvertisedRoute;
+use worker::vwire_devices::InternetAccess;
 
 impl Driver {
     /// Creates an invite. The caller receives it only after it has been saved.

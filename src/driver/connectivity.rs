@@ -17,6 +17,7 @@ use platform::underlay::Underlay;
 use problem::Problem;
 use tokio::task::JoinSet;
 use wire::Candidate;
+use worker::{Shared, StreamQueues};
 
 use super::report;
 use crate::reach::first_contact::FirstContacts;
@@ -27,7 +28,6 @@ use crate::reach::stun_client::{self, StunClient};
 use crate::reach::uplinks::{Uplinks, Use};
 use crate::stream::{Proxy, StreamEvent, StreamServer, Streams};
 use crate::sync::or_pending;
-use crate::worker::{Shared, StreamQueues};
 
 /// The state of all mechanisms. Methods that take the Node may cause outputs, which the caller must
 /// carry out.

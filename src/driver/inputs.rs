@@ -6,13 +6,13 @@ use anyhow::Result;
 use platform::poll::Timer;
 use platform::underlay::{NetworkChanges, Underlay};
 use tokio::sync::mpsc::Receiver;
+use worker::ToNode;
 
 use super::connectivity::ConnectivityEvent;
 use super::discovery::DiscoveryEvent;
 use super::enrol::Joined;
 use super::services::ServiceEvent;
 use crate::dns::LookupRequest;
-use crate::worker::ToNode;
 
 /// Maximum number of further worker messages that are handled before the Node's outputs are carried
 /// out.

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use node::Node;
 use platform::clock;
+use worker::WorkerPool;
+use worker::guests::GuestThread;
 
 use super::files::StateFiles;
 use crate::error::CallError;
-use crate::guests::GuestThread;
-use crate::worker::WorkerPool;
 
 /// Maximum time that a start waits for the records of another member. After this, a machine without
 /// a network is ready too. Comparing records takes a few round trips.

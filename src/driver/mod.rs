@@ -50,8 +50,6 @@ mod upkeep;
 mod views;
 mod zone_watch;
 
-pub use crate::guests::GuestState;
-pub use crate::worker::vwire_devices;
 pub use firewall::FirewallView;
 pub use guest_endpoints::GuestEndpoints;
 pub use http_proxy::save_proxy;
@@ -71,6 +69,8 @@ pub use snapshots::{Snapshots, ZONES_MAX};
 pub(crate) use start::{Interface, Member, Opened};
 pub use start::{Launch, StartParams};
 pub use transaction::Effect;
+pub use worker::guests::GuestState;
+pub use worker::vwire_devices;
 pub use zone_watch::ZoneWatch;
 
 use std::collections::VecDeque;
@@ -85,6 +85,8 @@ use platform::firewall::Needs;
 use platform::host::Ending;
 use platform::underlay::Underlay;
 use tokio::sync::mpsc::channel;
+use worker::guests::{GuestThread, Guests};
+use worker::{RELEASED_MAX, Shared, ToNode, WorkerPool};
 
 use self::discovery::Discovery;
 use self::files::StateFiles;
@@ -94,12 +96,10 @@ use self::lifecycle::Lifecycle;
 use self::pace::Pace;
 use self::rotation::KeyRotation;
 use crate::dns::LOOKUPS_MAX;
-use crate::guests::{GuestThread, Guests};
 use crate::host::{HostManager, HostOutput, HostParams, NameSources};
 use crate::net::Network;
 use crate::proxy::InternetGateway;
 use crate::reach::nat64::Nat64Discovery;
-use crate::worker::{RELEASED_MAX, Shared, ToNode, WorkerPool};
 
 /// A running node. [`run`](crate::engine::run) drives it, and commands act on its public parts in
 /// between.

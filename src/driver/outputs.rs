@@ -1,13 +1,13 @@
 //! Carries out the Node's outputs.
 
 use super::{Driver, Event, discovery, events, guest_leases, reservations};
-use crate::worker::ToWorker;
 use node::state::StateFile;
 use node::{HostedGuests, Io, Node, Output, SocketId};
 use platform::clock;
 use platform::udp::Udp;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use worker::ToWorker;
 
 impl Driver {
     /// Carries out the Node's outputs until it waits. State is written before the next output is

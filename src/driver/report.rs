@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use node::{DhtView, PortMappingView, StreamAddress};
+use worker::Shared;
 
 use super::connectivity;
 use crate::dns;
 use crate::host::{HostManager, NameServiceView};
-use crate::worker::Shared;
 
 /// How a running node is set up on its machine.
 #[derive(Debug, Clone)]

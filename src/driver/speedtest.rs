@@ -17,13 +17,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 use wire::limiter::Quota;
+use worker::Shared;
 
 use super::Driver;
 use crate::net::Network;
 use crate::proxy::Sender;
 use crate::proxy::socket::{Flow, Incoming, ResetOnDrop, TcpListener};
 use crate::sync::Task;
-use crate::worker::Shared;
 
 /// The TCP port of the server.
 pub const PORT: u16 = platform::firewall::SPEEDTEST_PORT;

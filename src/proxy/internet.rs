@@ -26,6 +26,7 @@ use platform::sync::lock;
 use platform::vwire::Surroundings;
 use tokio::task::coop::consume_budget;
 use wire::offload::{OFFLOAD_LENGTH, Offload};
+use worker::Gateway;
 
 use super::destination::Destination;
 use super::gateway::ServedRoutes;
@@ -36,7 +37,6 @@ use crate::net::{Connection, Datagrams, Network};
 use crate::reach::resolve::resolve;
 use crate::stack::{self, Stack, StackDevice};
 use crate::sync::Task;
-use crate::worker::Gateway;
 
 /// Continues the TCP connections and UDP flows of guests. Dropping it closes them.
 pub(crate) struct InternetGateway {

@@ -2,9 +2,6 @@
 
 use std::time::Duration;
 
-use wire::address::BlockSize;
-use wire::limiter::PrefixLimits;
-
 /// Requested lifetime of a port mapping, as recommended by RFC 6886 section 3.3.
 pub(crate) const LEASE: Duration = Duration::from_secs(2 * 3600);
 /// Longest lifetime that we accept: some routers express "forever" as a number of years.
@@ -51,23 +48,6 @@ pub(super) const CLOSE_WAIT: Duration = Duration::from_secs(2);
 pub(super) const EVENTS_MAX: usize = 16;
 /// Maximum length of a router's error message that we repeat, in characters.
 pub(super) const ERROR_TEXT_LENGTH_MAX: usize = 120;
-
-/// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the
-/// headers (RFC 8489 section 6.1). No legitimate request is longer.
-pub(crate) const STUN_REQUEST_LENGTH_MAX: usize = 548;
-/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at
-/// most 5 kB/s of STUN, and each member may send several requests. Households and small parts of a
-/// carrier's network stay below the limit of their block, and the victim of a forged source address
-/// receives at most 480 bytes per second.
-pub(crate) const RESPONSE_LIMITS: PrefixLimits = PrefixLimits {
-    block: BlockSize::SITE,
-    per_block: 10,
-    total: 100,
-    counters: 1024,
-};
-/// Unknown attributes listed in an error response: enough for diagnosis, and the response stays
-/// small.
-pub(super) const STUN_UNKNOWN_MAX: usize = 8;
 
 /// Interval of requests to the configured STUN servers: less than the 30 s after which common NATs
 /// delete a mapping.

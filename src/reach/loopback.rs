@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use platform::{entropy, mark};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
+use worker::stun;
 
 use super::limits::{LOOPBACK_WAIT, STUN_RETRANSMIT};
 use super::resolve::resolve;
-use super::stun;
 
 /// Whether this machine's node answers a STUN request to its own `endpoint`, which has the form
 /// `host:port`.

@@ -12,6 +12,5 @@ pub(crate) mod metered;
 pub(crate) mod nat64;
 pub(crate) mod port_mapping;
 pub(crate) mod resolve;
-pub(crate) mod stun;
 pub(crate) mod stun_client;
 pub(crate) mod uplinks;

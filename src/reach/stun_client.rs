@@ -13,8 +13,8 @@ use std::time::Instant;
 use super::limits::{
     STUN_ADDRESSES_MAX, STUN_INTERVAL, STUN_NAME_TTL, STUN_RETRANSMISSIONS_MAX, STUN_RETRANSMIT,
 };
-use super::stun;
 use platform::entropy;
+use worker::stun;
 
 /// An action for the driver, returned by [`StunClient::poll_output`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Notify, mpsc};
+use worker::StreamQueues;
 
 use super::limits::{BACKLOG_BYTES, DATAGRAM_LENGTH_MAX, QUEUE_BYTES_MAX, QUEUE_LENGTH_MAX};
-use crate::worker::StreamQueues;
 
 /// The reason why a datagram was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -378,8 +378,21 @@ pub(crate) const CRATES: &[Crate] = &[
             "hopmesh-policy",
             "hopmesh-wire",
             "hopmesh-problem",
+            "hopmesh-worker",
             // Only for `src/root_tests`.
             "hopmesh-netns-tests",
+        ],
+    ),
+    above(
+        "hopmesh-worker",
+        "worker",
+        &[
+            "hopmesh-config",
+            "hopmesh-dht",
+            "hopmesh-fastpath",
+            "hopmesh-node",
+            "hopmesh-platform",
+            "hopmesh-wire",
         ],
     ),
     above("hopmesh-python", "programs/python", &["hopmesh"]),

@@ -10,11 +10,12 @@ use crate::{assert_none, root, sources_below, text};
 
 /// The packages above the sans-IO line that must run on any system, with the folders of their
 /// sources.
-const PORTABLE: [(&str, &str); 4] = [
+const PORTABLE: [(&str, &str); 5] = [
     ("hopmesh", "src"),
     ("hopmesh-api", "programs/api/src"),
     ("hopmesh-cli", "programs/cli"),
     ("hopmesh-daemon", "programs/daemon"),
+    ("hopmesh-worker", "worker"),
 ];
 
 /// Packages that make system calls directly, or exist for only one system.

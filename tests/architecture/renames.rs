@@ -4,7 +4,7 @@
 use crate::{assert_none, root, sources_below, text};
 
 /// The folders of all programs that users run.
-const FOLDERS: [&str; 4] = ["addons", "platform", "programs", "src"];
+const FOLDERS: [&str; 5] = ["addons", "platform", "programs", "src", "worker"];
 const ALLOWED: [&str; 2] = [
     "platform/src/unix/durable.rs",
     "platform/src/windows/durable.rs",

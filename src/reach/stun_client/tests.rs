@@ -1,7 +1,8 @@
 use std::time::Duration;
 
+use worker::stun::{answer, budget};
+
 use super::*;
-use crate::reach::stun::{answer, budget};
 
 const SERVER: &str = "stun.example.org:3478";
 

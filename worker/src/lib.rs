@@ -14,6 +14,7 @@
 //! cannot decide something, it passes it to the Node through a bounded channel. If the channel is
 //! full, the worker drops and counts the message instead of waiting.
 
+pub mod guests;
 mod inbound;
 mod internet;
 mod outbound;
@@ -22,6 +23,7 @@ mod pool;
 mod ports;
 mod shaping;
 mod streamed;
+pub mod stun;
 pub mod vwire_devices;
 mod vwires;
 
@@ -38,8 +40,7 @@ use node::{DropReason, Drops, Port, Remote, Tables};
 use wire::icmp::Unreachable;
 use wire::offload::OFFLOAD_LENGTH;
 
-use crate::guests::{Guests, Scratch};
-use crate::reach::stun;
+use guests::{Guests, Scratch};
 use pacing::{Load, PAUSE, Priority};
 use platform::device::{Device, Offloads};
 use platform::poll::{Poll, Ready, Wake};
@@ -48,13 +49,13 @@ use shaping::{Shaping, Shard};
 use vwire_devices::Devices;
 use wire::limiter::PrefixLimiter;
 
-pub(crate) use internet::Gateway;
-pub(crate) use pool::{WorkerPool, count};
-pub(crate) use streamed::StreamQueues;
+pub use internet::Gateway;
+pub use pool::{WorkerPool, count};
+pub use streamed::StreamQueues;
 
 /// Maximum number of packets that wait for the first worker: many times the number that one peer
 /// stages.
-pub(crate) const RELEASED_MAX: usize = 4096;
+pub const RELEASED_MAX: usize = 4096;
 /// Maximum length of a packet or superpacket, with the Ethernet header of a wire.
 const PACKET_LENGTH_MAX: usize = 65_535 + wire::frame::LINK_LENGTH_MAX;
 /// Maximum number of reads from a device or socket before the other inputs get their turn.
@@ -67,7 +68,7 @@ const BATCH_CAPACITY: usize = SEGMENT_BATCHES_MAX * RUN_MAX;
 
 /// A message from a worker to the Node.
 #[derive(Debug)]
-pub(crate) enum ToNode {
+pub enum ToNode {
     /// A datagram that the fast path could not handle, and its sender.
     Slow(SlowInput, Remote),
     /// A datagram that may be the answer of a STUN server.
@@ -87,7 +88,7 @@ pub(crate) enum ToNode {
 }
 
 /// A message from the Node to the first worker.
-pub(crate) enum ToWorker {
+pub enum ToWorker {
     /// A packet that was waiting for a session.
     Released(Vec<u8>),
     /// A broadcast or multicast packet, and the positions of the peers that get a copy.
@@ -101,42 +102,42 @@ pub(crate) enum ToWorker {
 }
 
 /// The state that the workers and the control thread share.
-pub(crate) struct Shared {
-    pub(crate) udp: Udp,
-    pub(crate) tables: ArcSwap<Tables>,
-    pub(crate) drops: Arc<Drops>,
+pub struct Shared {
+    pub udp: Udp,
+    pub tables: ArcSwap<Tables>,
+    pub drops: Arc<Drops>,
     /// Counts each [`ToNode::Slow`] until the control thread takes it.
-    pub(crate) backlog: Backlog,
+    pub backlog: Backlog,
     /// Sends datagrams over TCP.
-    pub(crate) streams: Option<Arc<dyn StreamQueues>>,
+    streams: Option<Arc<dyn StreamQueues>>,
     /// Set by a worker when it reports fragmentation, cleared when the Node handles the report.
-    pub(crate) too_long_reported: AtomicBool,
+    pub too_long_reported: AtomicBool,
     /// Whether we query STUN servers. If not, their answers are unexpected.
-    pub(crate) asks_stun: bool,
+    asks_stun: bool,
     /// The responses that the DHT client waits for.
     dht_responses: dht::ExpectedResponses,
     /// Whether workers may use real-time priority.
     is_realtime: bool,
     /// The WireGuard guests of this machine.
-    pub(crate) guests: Arc<Guests>,
+    pub guests: Arc<Guests>,
     /// The devices of wires.
-    pub(crate) devices: Arc<Devices>,
+    pub devices: Arc<Devices>,
     internet: OnceLock<Arc<dyn Gateway>>,
     /// Limits how many STUN requests we answer.
-    pub(crate) stun_budget: Mutex<PrefixLimiter>,
+    stun_budget: Mutex<PrefixLimiter>,
     /// Limits the ICMP errors for other machines behind this one (RFC 4443 section 2.4 f).
-    pub(crate) report_budget: Mutex<PrefixLimiter>,
+    report_budget: Mutex<PrefixLimiter>,
     shards: Box<[Mutex<Shard>]>,
     to_worker: mpsc::SyncSender<ToWorker>,
     /// One for each worker, by its number.
-    pub(crate) wakes: Box<[Wake]>,
-    pub(crate) stop: AtomicBool,
+    wakes: Box<[Wake]>,
+    stop: AtomicBool,
 }
 
 impl Shared {
     /// # Errors
     /// If the process lacks the resources for its workers.
-    pub(crate) fn new(
+    pub fn new(
         tables: Arc<Tables>,
         drops: Arc<Drops>,
         udp: Udp,
@@ -172,24 +173,24 @@ impl Shared {
 
     /// Queues a message for the first worker, which reads it after [`Shared::wake_first`]. A full
     /// queue counts as a drop.
-    pub(crate) fn queue(&self, message: ToWorker) {
+    pub fn queue(&self, message: ToWorker) {
         if self.to_worker.try_send(message).is_err() {
             self.drops.count(DropReason::StagedFull);
         }
     }
 
     /// Wakes the worker that receives the Node's messages.
-    pub(crate) fn wake_first(&self) {
+    pub fn wake_first(&self) {
         self.wakes[0].wake();
     }
 
     /// Sends a datagram. Failures are counted.
-    pub(crate) fn send(&self, remote: Remote, bytes: &[u8]) {
+    pub fn send(&self, remote: Remote, bytes: &[u8]) {
         self.send_with_ttl(remote, bytes, None);
     }
 
     /// Sends a query of the DHT client. Many referrals are unreachable, so a failure is no drop.
-    pub(crate) fn send_to_dht(&self, to: SocketAddr, query: &[u8]) {
+    pub fn send_to_dht(&self, to: SocketAddr, query: &[u8]) {
         self.dht_responses.add(query);
         if let Err(error) = self.udp.send(to, query) {
             tracing::trace!(%to, %error, "a DHT query could not be sent");
@@ -198,7 +199,7 @@ impl Shared {
 
     /// Sends a datagram without fragmentation. Returns false if the machine knows that it is too
     /// long for the path.
-    pub(crate) fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
+    pub fn send_whole(&self, remote: Remote, bytes: &[u8]) -> bool {
         let Remote::Udp { socket, address } = remote else {
             self.send(remote, bytes);
             return true;
@@ -212,7 +213,7 @@ impl Shared {
     }
 
     /// Like [`Shared::send`], with an optional TTL.
-    pub(crate) fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
+    pub fn send_with_ttl(&self, remote: Remote, bytes: &[u8], ttl: Option<u8>) {
         let sent = match remote {
             Remote::Udp { socket, address } => {
                 self.udp.send_from(socket, address, bytes, ttl).is_ok()

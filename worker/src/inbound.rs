@@ -8,7 +8,7 @@ use wire::datagram::is_measure;
 use wire::offload::Offload;
 
 use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
-use crate::reach::stun::{self, looks_like_stun};
+use crate::stun::{self, looks_like_stun};
 use platform::clock;
 use platform::device::Offloads;
 use platform::sync::lock;

@@ -17,7 +17,7 @@ use super::limits::{HANDSHAKES_PER_SECOND, QUEUED_LENGTH_MAX, TICK};
 use platform::clock;
 
 /// Handle of the running thread.
-pub(crate) struct GuestThread {
+pub struct GuestThread {
     guests: Arc<Guests>,
     thread: JoinHandle<()>,
 }
@@ -27,7 +27,7 @@ impl GuestThread {
     ///
     /// # Errors
     /// If the thread cannot be created.
-    pub(crate) fn start(
+    pub fn start(
         guests: Arc<Guests>,
         datagrams: Receiver<GuestThreadMessage>,
         places: Vec<(GuestKey, Candidate)>,
@@ -47,7 +47,7 @@ impl GuestThread {
     }
 
     /// Stops the thread and waits for its end.
-    pub(crate) fn stop(self) {
+    pub fn stop(self) {
         let _has_ended = self
             .guests
             .handshake_limiter

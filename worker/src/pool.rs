@@ -16,7 +16,7 @@ use platform::device::Device;
 const DEFAULT_WORKERS_MAX: usize = 4;
 
 /// The number of workers to start.
-pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
+pub fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
     let cores = || available_parallelism().map_or(1, NonZeroUsize::get);
     configured
         .or_else(|| NonZeroUsize::new(cores().min(DEFAULT_WORKERS_MAX)))
@@ -24,7 +24,7 @@ pub(crate) fn count(configured: Option<NonZeroUsize>) -> NonZeroUsize {
 }
 
 /// All workers.
-pub(crate) struct WorkerPool {
+pub struct WorkerPool {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<Result<()>>>,
 }
@@ -35,7 +35,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// When a thread cannot be started.
-    pub(crate) fn start(
+    pub fn start(
         device: Box<dyn Device>,
         shared: &Arc<Shared>,
         to_node: &tokio::sync::mpsc::Sender<ToNode>,
@@ -97,7 +97,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// The error of the first worker that failed.
-    pub(crate) fn stop(self) -> Result<()> {
+    pub fn stop(self) -> Result<()> {
         self.shared.stop();
         let join = |thread: JoinHandle<Result<()>>| {
             thread

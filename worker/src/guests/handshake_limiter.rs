@@ -17,7 +17,7 @@ use super::limits::{PREFIX_LIMITS, WITHOUT_COOKIE_PER_SECOND};
 const COOKIE_REPLY_LENGTH: usize = 64;
 
 /// A message to the [`super::GuestThread`].
-pub(crate) enum GuestThreadMessage {
+pub enum GuestThreadMessage {
     /// A handshake message that passed the limiter, and its source.
     Message(Vec<u8>, Remote),
     /// The set of guests has changed.

@@ -7,7 +7,7 @@ use node::{DropReason, Remote};
 use super::{Shared, ToWorker};
 
 /// The outbound queues of the streams. No method ever waits.
-pub(crate) trait StreamQueues: Send + Sync {
+pub trait StreamQueues: Send + Sync {
     /// Queues a datagram for the stream with this number. Returns false if it was dropped.
     fn queue(&self, number: u32, bytes: Vec<u8>) -> bool;
 
@@ -19,7 +19,7 @@ pub(crate) trait StreamQueues: Send + Sync {
 impl Shared {
     /// Processes a datagram as a worker does for UDP. Returns the input for the Node, if there is
     /// one.
-    pub(crate) fn receive_streamed(
+    pub fn receive_streamed(
         &self,
         remote: Remote,
         mut bytes: Vec<u8>,

@@ -29,16 +29,16 @@ use node::{DropReason, Drops, HostedGuests, Remote};
 use wire::{Candidate, GuestKey};
 
 use guest::Guest;
-pub(crate) use handshake_limiter::GuestThreadMessage;
+pub use handshake_limiter::GuestThreadMessage;
 use handshake_limiter::HandshakeLimiter;
 use limits::{QUEUED_HANDSHAKES_MAX, QUEUED_LENGTH_MAX};
-pub(crate) use thread::GuestThread;
+pub use thread::GuestThread;
 
 /// The guests, indexed by position.
 type Table = Vec<Option<Arc<Guest>>>;
 
 /// The guests of a node, for its workers.
-pub(crate) struct Guests {
+pub struct Guests {
     /// The host's key pair.
     secret: StaticSecret,
     public: PublicKey,
@@ -89,10 +89,7 @@ impl Scratch {
 impl Guests {
     /// An empty set of guests for a host with this secret key, and the queue for
     /// [`GuestThread::start`].
-    pub(crate) fn new(
-        secret: [u8; 32],
-        drops: Arc<Drops>,
-    ) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
+    pub fn new(secret: [u8; 32], drops: Arc<Drops>) -> (Arc<Self>, Receiver<GuestThreadMessage>) {
         let (queue, queued_handshakes) = sync_channel(QUEUED_HANDSHAKES_MAX);
         let secret = StaticSecret::from(secret);
         let public = PublicKey::from(&secret);
@@ -108,12 +105,12 @@ impl Guests {
     }
 
     /// The host's public key, for the guests' configuration.
-    pub(crate) fn public_key(&self) -> GuestKey {
+    pub fn public_key(&self) -> GuestKey {
         GuestKey(self.public.to_bytes())
     }
 
     /// Replaces the set of guests. The tunnels of removed guests stop working immediately.
-    pub(crate) fn set(&self, hosted: &HostedGuests) {
+    pub fn set(&self, hosted: &HostedGuests) {
         let before = self.table.load();
         let mut table = Table::new();
         for (position, hosted) in hosted {
@@ -204,14 +201,14 @@ impl Guests {
     }
 
     /// The state of the guest at a position.
-    pub(crate) fn state(&self, position: u32) -> GuestState {
+    pub fn state(&self, position: u32) -> GuestState {
         self.at(position)
             .map(|guest| guest.state())
             .unwrap_or_default()
     }
 
     /// The last known address of each guest.
-    pub(crate) fn places(&self) -> Vec<(GuestKey, Candidate)> {
+    pub fn places(&self) -> Vec<(GuestKey, Candidate)> {
         let table = self.table.load();
         let place = |guest: &Arc<Guest>| Some((guest.key, guest.state().remote?.candidate()?));
         table.iter().flatten().filter_map(place).collect()

@@ -16,18 +16,32 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
-pub use node::stun::request;
 use node::stun::{HEADER_LENGTH, is_request};
-pub(crate) use node::stun::{looks_like_stun, response_transaction};
+pub use node::stun::{looks_like_stun, request, response_transaction};
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
 use stun_rs::{
     MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder,
 };
-use wire::limiter::PrefixLimiter;
+use wire::address::BlockSize;
+use wire::limiter::{PrefixLimiter, PrefixLimits};
 
-use super::limits::{RESPONSE_LIMITS, STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
-
+/// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the
+/// headers (RFC 8489 section 6.1). No legitimate request is longer.
+const STUN_REQUEST_LENGTH_MAX: usize = 548;
+/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at
+/// most 5 kB/s of STUN, and each member may send several requests. Households and small parts of a
+/// carrier's network stay below the limit of their block, and the victim of a forged source address
+/// receives at most 480 bytes per second.
+const RESPONSE_LIMITS: PrefixLimits = PrefixLimits {
+    block: BlockSize::SITE,
+    per_block: 10,
+    total: 100,
+    counters: 1024,
+};
+/// Unknown attributes listed in an error response: enough for diagnosis, and the response stays
+/// small.
+const STUN_UNKNOWN_MAX: usize = 8;
 /// Attribute types below this value are mandatory to understand (RFC 8489 section 14).
 const OPTIONAL_FROM: u16 = 0x8000;
 /// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6
@@ -40,14 +54,14 @@ const ANSWER_LENGTH_V6: usize = HEADER_LENGTH + 24;
 
 /// A full budget for responses to unauthenticated senders.
 #[must_use]
-pub(crate) fn budget() -> PrefixLimiter {
+pub fn budget() -> PrefixLimiter {
     PrefixLimiter::new(RESPONSE_LIMITS, platform::entropy::seed())
 }
 
 /// The response to a Binding request from `from`. Send it there from the socket that received the
 /// request. Returns `None` if the datagram is not a valid request or the budget is used up.
 #[must_use]
-pub(crate) fn answer(
+pub fn answer(
     datagram: &[u8],
     from: SocketAddr,
     budget: &mut PrefixLimiter,
@@ -106,7 +120,7 @@ fn is_within_half(answer: usize, request: &[u8], from: SocketAddr) -> bool {
 /// The address at which a server sees us. Returns `None` unless this is a success response to
 /// `transaction`.
 #[must_use]
-pub(crate) fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
+pub fn parse_response(datagram: &[u8], transaction: [u8; 12]) -> Option<SocketAddr> {
     if response_transaction(datagram)? != transaction {
         return None;
     }

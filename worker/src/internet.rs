@@ -14,7 +14,7 @@ use super::vwire_devices::InternetAccess;
 use super::{Sending, Shared, Worker};
 
 /// The way to the internet for guests with [`InternetAccess::Direct`].
-pub(crate) trait Gateway: Send + Sync {
+pub trait Gateway: Send + Sync {
     /// Takes a packet of a guest, or a superpacket of TCP.
     ///
     /// # Errors
@@ -83,13 +83,13 @@ impl Worker {
 
 impl Shared {
     /// Sets the gateway, unless there is one.
-    pub(crate) fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
+    pub fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
         self.internet.get_or_init(|| gateway);
     }
 
     /// Writes a packet from the gateway to its guest's device. `None` if the guest is gone or has
     /// lost its access.
-    pub(crate) fn deliver_from_gateway(&self, offload: Offload, packet: &[u8]) -> Option<()> {
+    pub fn deliver_from_gateway(&self, offload: Offload, packet: &[u8]) -> Option<()> {
         let port = self
             .tables
             .load()
