@@ -211,14 +211,16 @@ impl Driver {
                 .handle_carriers(self.discovery.carriers(), clock::now());
         }
         if has("uplinks") {
-            self.reach.apply_settings(&settings);
-            self.reach.refresh_uplinks(&mut self.node).await;
-            self.discovery.refresh_links(self.reach.uplinks()).await;
-            self.reach.refresh_gateway().await;
+            self.connectivity.apply_settings(&settings);
+            self.connectivity.refresh_uplinks(&mut self.node).await;
+            self.discovery
+                .refresh_links(self.connectivity.uplinks())
+                .await;
+            self.connectivity.refresh_gateway().await;
         }
         if has("addresses") || has("shaping") || has("uplinks") {
-            self.reach.apply_settings(&settings);
-            self.reach
+            self.connectivity.apply_settings(&settings);
+            self.connectivity
                 .refresh_addresses(&self.shared.udp, &mut self.node)
                 .await;
         }
@@ -262,7 +264,7 @@ impl Driver {
         // `configure_streams` reads `self.settings`. It also runs again for a URL that has failed,
         // because its port may be free by now.
         self.settings = settings;
-        if has("stream") || self.reach.has_url_problem() {
+        if has("stream") || self.connectivity.has_url_problem() {
             self.rotation.apply_settings(&self.settings);
             self.configure_streams().await;
         }

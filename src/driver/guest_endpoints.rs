@@ -75,7 +75,7 @@ impl Driver {
         }
         let candidates = view.candidates.iter().map(Candidate::socket_address);
         let others = candidates.filter(|it| !addresses.contains(it) && Some(*it) != lan);
-        let router = self.reach.gateway().map(|link| link.gateway);
+        let router = self.connectivity.gateway().map(|link| link.gateway);
 
         GuestEndpoints {
             outside,
@@ -92,8 +92,11 @@ impl Driver {
 
     /// The address towards the router comes first, because others may belong to containers.
     fn lan_address(&self) -> Option<SocketAddr> {
-        let local = self.reach.local();
-        let routed = self.reach.gateway().map(|link| IpAddr::V4(link.local));
+        let local = self.connectivity.local();
+        let routed = self
+            .connectivity
+            .gateway()
+            .map(|link| IpAddr::V4(link.local));
         let private = local.iter().copied().filter(|ip| is_private(*ip));
         let ip = routed
             .filter(|ip| local.contains(ip))
@@ -102,12 +105,16 @@ impl Driver {
     }
 
     fn outside_addresses(&self, view: &Netcheck, has_lan: bool) -> Vec<SocketAddr> {
-        let advertised = self.reach.advertised().iter();
+        let advertised = self.connectivity.advertised().iter();
         let mut addresses: Vec<_> = advertised.map(Candidate::socket_address).collect();
         addresses.extend(self.mapped().filter(|it| !is_private(it.ip())));
 
         let with_port = |ip: &IpAddr| SocketAddr::new(*ip, self.shared.udp.port());
-        let public = self.reach.local().iter().filter(|ip| !is_private(**ip));
+        let public = self
+            .connectivity
+            .local()
+            .iter()
+            .filter(|ip| !is_private(**ip));
         let (v4, v6): (Vec<_>, Vec<_>) = public.map(with_port).partition(SocketAddr::is_ipv4);
         addresses.extend(v4);
 
@@ -126,7 +133,7 @@ impl Driver {
     }
 
     fn mapped(&self) -> Option<SocketAddr> {
-        let PortMappingView::Mapped { external, .. } = self.reach.mapping() else {
+        let PortMappingView::Mapped { external, .. } = self.connectivity.mapping() else {
             return None;
         };
         Some(*external)
@@ -138,7 +145,7 @@ impl Driver {
         let own = self.own_addresses();
         let tracked = |endpoint: &&str| {
             let address: SocketAddr = endpoint.parse().ok()?;
-            let mut advertised = self.reach.advertised().iter();
+            let mut advertised = self.connectivity.advertised().iter();
             let origin = if advertised.any(|it| it.socket_address() == address) {
                 PortOrigin::Owner
             } else if self.mapped() == Some(address) {
@@ -196,11 +203,12 @@ impl Driver {
 
     fn is_stale(&self, endpoint: Candidate, origin: PortOrigin, own: &[IpAddr]) -> bool {
         let address = endpoint.socket_address();
-        let is_advertised = self.reach.advertised().contains(&endpoint);
+        let is_advertised = self.connectivity.advertised().contains(&endpoint);
         let has_lost_port = match origin {
             PortOrigin::Listening => address.port() != self.shared.udp.port(),
             PortOrigin::Mapping => {
-                *self.reach.mapping() != PortMappingView::Asking && self.mapped() != Some(address)
+                *self.connectivity.mapping() != PortMappingView::Asking
+                    && self.mapped() != Some(address)
             }
             PortOrigin::Owner => false,
         };
@@ -219,7 +227,7 @@ impl Driver {
         if !own.iter().any(IpAddr::is_ipv4) {
             own.extend(self.node.peering().public_addresses(now));
         }
-        own.extend(self.reach.local());
+        own.extend(self.connectivity.local());
         own
     }
 }

@@ -127,7 +127,7 @@ pub struct Driver {
     network: Network,
     host: HostManager,
     firewall: Firewall,
-    reach: connectivity::Connectivity,
+    connectivity: connectivity::Connectivity,
     discovery: Discovery,
     nat64: Nat64Discovery,
     settings: config::Settings,
@@ -178,7 +178,7 @@ impl Driver {
         let (to_worker, from_node) = mpsc::sync_channel(RELEASED_MAX);
         let (lookup, lookups) = channel(LOOKUPS_MAX);
 
-        let reach =
+        let connectivity =
             connectivity::Connectivity::start(&settings, underlay.clone(), device.name(), port);
         let snapshots = Snapshots::new(&node, lookup.clone());
         let names = NameSources {
@@ -199,7 +199,7 @@ impl Driver {
             node.snapshot(),
             node.drops(),
             udp,
-            reach.sender(),
+            connectivity.sender(),
             guests.clone(),
             to_worker,
             &settings,
@@ -231,7 +231,7 @@ impl Driver {
             snapshots,
             underlay,
             network,
-            reach,
+            connectivity,
             settings,
             node,
         };
@@ -280,16 +280,18 @@ impl Driver {
             .start(&*self.underlay, &mut self.node, self.files.directory())
             .await?;
         self.set_guests(&self.node.naming().hosted_guests());
-        self.reach.refresh_uplinks(&mut self.node).await;
-        self.discovery.refresh_links(self.reach.uplinks()).await;
-        self.reach
+        self.connectivity.refresh_uplinks(&mut self.node).await;
+        self.discovery
+            .refresh_links(self.connectivity.uplinks())
+            .await;
+        self.connectivity
             .refresh_addresses(&self.shared.udp, &mut self.node)
             .await;
         self.apply_host().await;
         self.node
             .peering_mut()
             .handle_carriers(self.discovery.carriers(), clock::now());
-        self.reach.refresh_gateway().await;
+        self.connectivity.refresh_gateway().await;
         self.configure_streams().await;
         Ok(())
     }
@@ -297,12 +299,12 @@ impl Driver {
     async fn configure_streams(&mut self) {
         let settings = &self.settings.stream;
         let proxy = http_proxy::select(settings, self.files.directory());
-        self.reach
+        self.connectivity
             .configure_streams(settings, proxy, self.shared.udp.port())
             .await;
         self.node
             .peering_mut()
-            .handle_stream_port(self.reach.stream_port(), clock::now());
+            .handle_stream_port(self.connectivity.stream_port(), clock::now());
     }
 
     /// Waits for the next input. Cancel-safe.
@@ -311,7 +313,7 @@ impl Driver {
         Input(tokio::select! {
             input = self.inputs.next(deadline) => input,
             event = self.discovery.next() => InputKind::Discovery(event),
-            event = self.reach.next() => event.into(),
+            event = self.connectivity.next() => event.into(),
             () = self.nat64.changed() => InputKind::Network,
             () = self.host.changed() => InputKind::Host,
             () = self.firewall.changed() => InputKind::Firewall,
@@ -333,25 +335,31 @@ impl Driver {
             InputKind::Worker(None) => self.stop(Shutdown::Down),
             InputKind::DnsLookup(request) => self.lookups.handle_query(node, request),
             InputKind::Discovery(event) => self.discovery.handle_event(event, node),
-            InputKind::Connectivity(event) => self.reach.handle_event(event, &self.shared, node),
+            InputKind::Connectivity(event) => {
+                self.connectivity.handle_event(event, &self.shared, node)
+            }
             InputKind::Network => {
                 // Packets may be leaving through an excluded interface, so this comes first.
-                self.reach.refresh_uplinks(node).await;
+                self.connectivity.refresh_uplinks(node).await;
                 self.drain_outputs();
 
                 let node = &mut self.node;
                 self.nat64.handle_network_change();
                 self.discovery
                     .resolve_names(node, &self.host, &self.settings, true);
-                self.discovery.refresh_links(self.reach.uplinks()).await;
+                self.discovery
+                    .refresh_links(self.connectivity.uplinks())
+                    .await;
 
                 self.host
                     .refresh_networks(&*self.underlay, node, self.files.directory())
                     .await;
 
-                self.reach.refresh_addresses(&self.shared.udp, node).await;
+                self.connectivity
+                    .refresh_addresses(&self.shared.udp, node)
+                    .await;
                 self.drain_outputs();
-                self.reach.refresh_gateway().await;
+                self.connectivity.refresh_gateway().await;
             }
             InputKind::Host => self.host.repair(node, self.files.directory()).await,
             InputKind::Rotation(answer) => {
@@ -371,10 +379,14 @@ impl Driver {
                 ToNode::Slow(input, remote) => {
                     self.shared.backlog.leave(&input);
                     let now = clock::now();
-                    self.reach.first_contacts.handle_received(remote, now);
+                    self.connectivity
+                        .first_contacts
+                        .handle_received(remote, now);
                     self.node.handle_slow(input, remote, now);
                 }
-                ToNode::Stun(from, bytes) => self.reach.handle_stun(from, &bytes, &self.shared),
+                ToNode::Stun(from, bytes) => {
+                    self.connectivity.handle_stun(from, &bytes, &self.shared)
+                }
                 ToNode::Dht(from, bytes) => self.discovery.handle_dht_response(from, &bytes),
                 ToNode::TooLong(remote) => {
                     self.shared.too_long_reported.store(false, Relaxed);
@@ -409,7 +421,7 @@ impl Driver {
     /// host.
     pub(crate) async fn apply_changes(&mut self) {
         self.keep_up().await;
-        self.reach.drain_stun(&self.shared, &mut self.node);
+        self.connectivity.drain_stun(&self.shared, &mut self.node);
         self.apply_host().await;
         if self
             .firewall
@@ -461,7 +473,7 @@ impl Driver {
             .map(|url| url.server().port);
         // Behind a web server, our own port may stay closed.
         let stream_port = self
-            .reach
+            .connectivity
             .stream_port()
             .filter(|port| url_port.is_none_or(|public| public == *port));
         self.host
@@ -506,7 +518,7 @@ impl Driver {
         self.node.close(clock::now());
         self.apply_host().await;
 
-        self.reach.close().await;
+        self.connectivity.close().await;
         let ending = match shutdown {
             Shutdown::Restart | Shutdown::NewKeys => Ending::Restart,
             Shutdown::Down => Ending::Stop,

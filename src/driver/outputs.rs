@@ -88,7 +88,7 @@ impl Driver {
     fn carry_out(&mut self, io: Io) -> bool {
         match io {
             Io::Transmit { remote, .. } | Io::TransmitWhole { remote, .. }
-                if !self.reach.allows(remote) => {}
+                if !self.connectivity.allows(remote) => {}
             Io::Transmit { remote, bytes, ttl } => self.shared.send_with_ttl(remote, &bytes, ttl),
             Io::TransmitWhole {
                 remote,
@@ -106,7 +106,7 @@ impl Driver {
             Io::Beacon(bytes) => self.discovery.beacon(&bytes),
             Io::Dht(request) => self.discovery.ask_dht(request),
             Io::Dial(to) => self.dial(to),
-            Io::CloseStream(number) => self.reach.close_stream(number),
+            Io::CloseStream(number) => self.connectivity.close_stream(number),
             Io::OpenSockets { first, count } => open_spares(&self.shared.udp, first, count),
             Io::CloseSockets { first, count } => {
                 sockets(first, count).for_each(|id| self.shared.udp.close_spare(id))
@@ -129,7 +129,7 @@ impl Driver {
     /// Runs the DHT client until it has an event for the Node. Returns whether it had one.
     fn run_dht(&mut self) -> bool {
         let send = |to: SocketAddr, query: &[u8]| {
-            if self.reach.allows(to.into()) {
+            if self.connectivity.allows(to.into()) {
                 self.shared.send_to_dht(to, query);
             }
         };
@@ -144,14 +144,14 @@ impl Driver {
         if let Output::Io(Io::Transmit { remote, .. })
         | Output::Io(Io::TransmitWhole { remote, .. }) = output
         {
-            self.reach.first_contacts.handle_sent(remote, now);
+            self.connectivity.first_contacts.handle_sent(remote, now);
         }
         output
     }
 
     fn dial(&self, to: node::StreamAddress) {
         // A sandbox without a network may still have a proxy.
-        if self.is_offline() && !self.reach.has_proxy() {
+        if self.is_offline() && !self.connectivity.has_proxy() {
             return;
         }
         let server = to.server();
@@ -162,7 +162,7 @@ impl Driver {
                 && (is_proxy || self.host.may_resolve_locally(name, &self.node))
                 && !discovery::is_mesh_name(name, &self.settings, &self.node)
         };
-        self.reach.dial(to, &self.node, needs_mesh);
+        self.connectivity.dial(to, &self.node, needs_mesh);
     }
 
     fn handle_node_event(&mut self, event: node::Event) {

@@ -82,7 +82,7 @@ impl Driver {
         let dht = self.discovery.dht_view(&self.node);
         let address = self.settings.addresses.advertise.first();
         let url = self.settings.stream.served_url();
-        let mut connectivity = self.reach.view(dht);
+        let mut connectivity = self.connectivity.view(dht);
         connectivity.streams.retain(|_, other_end| match other_end {
             StreamAddress::Ip(address) => !self.node.peering().is_neighbour(address.ip()),
             StreamAddress::Url(_) => true,
@@ -108,7 +108,9 @@ impl Driver {
             port: self.shared.udp.port(),
             has_arrival: !self.arrivals(view, clock::now()).is_empty(),
             is_server: is_entrance || has_clients,
-            is_mobile: view.has_moved || self.reach.uplinks().is_metered() || seat::is_portable(),
+            is_mobile: view.has_moved
+                || self.connectivity.uplinks().is_metered()
+                || seat::is_portable(),
         }
     }
 
@@ -134,7 +136,7 @@ impl Driver {
         let is_filtered = view.profile.filtering == Dependence::AddressAndPortDependent;
         let members = view.distant_peers.iter().filter_map(|it| outside_ip(it.1));
         let has_dialled =
-            |ip: &IpAddr| !is_filtered && self.reach.first_contacts.is_unsolicited(*ip, now);
+            |ip: &IpAddr| !is_filtered && self.connectivity.first_contacts.is_unsolicited(*ip, now);
         guests.chain(members.filter(has_dialled)).collect()
     }
 }

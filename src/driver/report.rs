@@ -58,7 +58,7 @@ pub struct ConnectivityView {
 impl Report {
     pub(super) fn new(
         host: &HostManager,
-        reach: &connectivity::Connectivity,
+        connectivity: &connectivity::Connectivity,
         dht: DhtView,
         shared: &Shared,
     ) -> Self {
@@ -68,12 +68,12 @@ impl Report {
             addresses: host.own_ips(),
             port: shared.udp.port(),
             listen: shared.udp.local_addresses(),
-            advertised: reach
+            advertised: connectivity
                 .advertised()
                 .iter()
                 .map(wire::Candidate::socket_address)
                 .collect(),
-            connectivity: reach.view(dht),
+            connectivity: connectivity.view(dht),
             dns: host.name_service(),
             dns_counters: host.dns_counters(),
             guest_key: shared.guests.public_key(),

@@ -13,7 +13,7 @@ impl Driver {
     pub(super) fn deadline(&self) -> Instant {
         let others = [
             self.services.deadline(),
-            self.reach.deadline(),
+            self.connectivity.deadline(),
             self.discovery.deadline(),
         ];
         let deadline = others
@@ -31,7 +31,7 @@ impl Driver {
     /// Whether the machine has no network: no interface with a link has an address, and no peer is
     /// connected in another way.
     pub(super) fn is_offline(&self) -> bool {
-        !self.reach.has_link() && self.node.peering().is_isolated()
+        !self.connectivity.has_link() && self.node.peering().is_isolated()
     }
 
     /// Does the routine work that is due. Call it after every input.
@@ -39,7 +39,7 @@ impl Driver {
         let now = clock::now();
         self.services.poll(&mut self.node, now);
         self.discovery
-            .set_need(if !self.reach.uplinks().allows_ipv4_internet() {
+            .set_need(if !self.connectivity.uplinks().allows_ipv4_internet() {
                 Need::Forbidden
             } else if self.is_offline() || self.node.peering().saves_dht_traffic() {
                 Need::Offline
@@ -88,7 +88,7 @@ impl Driver {
                 .resolve_names(&self.node, &self.host, &self.settings, false);
         }
         self.services.retry(&mut self.node);
-        self.reach.poll_metered();
+        self.connectivity.poll_metered();
 
         self.files.save_guest_places(
             self.shared.guests.places(),
@@ -100,7 +100,7 @@ impl Driver {
         self.host.expire_addresses(self.files.directory());
         self.shared.udp.retry_segmentation();
         let public = self.node.peering().public_addresses(clock::now());
-        self.reach.check_mapping(&public);
+        self.connectivity.check_mapping(&public);
         self.update_gateway(public);
         if self.host.polls_networks(&self.node) {
             self.host

@@ -46,7 +46,7 @@ impl Driver {
     pub fn report(&self) -> Report {
         Report::new(
             &self.host,
-            &self.reach,
+            &self.connectivity,
             self.discovery.dht_view(&self.node),
             &self.shared,
         )
@@ -74,8 +74,8 @@ impl Driver {
         problems.extend(self.files.problem());
         problems.extend(self.files.damage());
         problems.extend(self.discovery.dht_problem(view));
-        problems.extend(self.reach.stream_problems(&self.node));
-        problems.extend(self.reach.uplink_problems());
+        problems.extend(self.connectivity.stream_problems(&self.node));
+        problems.extend(self.connectivity.uplink_problems());
         problems.extend(self.stale_guest_codes());
         problems.extend(self.host.problems());
         problems.extend(self.node.certificates().certificate_problems(clock::now()));
@@ -101,7 +101,7 @@ impl Driver {
     /// The first problem with the settings for uplinks, if there is one.
     #[must_use]
     pub fn uplink_problem(&self) -> Option<Problem> {
-        self.reach.uplink_problems().next()
+        self.connectivity.uplink_problems().next()
     }
 
     /// The tunnel of the guest at this position.
