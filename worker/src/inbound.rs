@@ -7,7 +7,8 @@ use std::ops::Range;
 use wire::datagram::is_measure;
 use wire::offload::Offload;
 
-use super::{Buffers, Lane, READ_BYTES_MAX, READS_MAX, ToNode, Worker};
+use super::{Buffers, Lane, ToNode, Worker};
+use crate::limits::{READ_BYTES_MAX, READS_MAX};
 use crate::stun::{self, looks_like_stun};
 use platform::clock;
 use platform::device::Offloads;

@@ -8,7 +8,8 @@ use fastpath::SegmentBatch;
 use node::{DropReason, Remote};
 use wire::offload::{OFFLOAD_LENGTH, Offload};
 
-use super::{Buffers, READ_BYTES_MAX, READS_MAX, Sending, Shared, ToNode, Worker};
+use super::{Buffers, Sending, Shared, ToNode, Worker};
+use crate::limits::{READ_BYTES_MAX, READS_MAX};
 use platform::udp::SendMode;
 
 impl Shared {

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use fastpath::{Arrival, Deliveries, Queued, Shaper};
 use node::Drops;
 
-use super::{Buffers, READ_BYTES_MAX, ToNode, Worker};
+use super::{Buffers, ToNode, Worker};
+use crate::limits::READ_BYTES_MAX;
 use platform::clock;
 use platform::sync::lock;
 

@@ -23,25 +23,10 @@ use stun_rs::methods::BINDING;
 use stun_rs::{
     MessageClass, MessageDecoder, MessageEncoder, StunAttribute, StunMessage, StunMessageBuilder,
 };
-use wire::address::BlockSize;
-use wire::limiter::{PrefixLimiter, PrefixLimits};
+use wire::limiter::PrefixLimiter;
 
-/// Maximum length of a Binding request, in bytes: 576, IPv4's minimum reassembly size, less the
-/// headers (RFC 8489 section 6.1). No legitimate request is longer.
-const STUN_REQUEST_LENGTH_MAX: usize = 548;
-/// Responses to unauthenticated senders, which are STUN responses or ICMP errors. The total is at
-/// most 5 kB/s of STUN, and each member may send several requests. Households and small parts of a
-/// carrier's network stay below the limit of their block, and the victim of a forged source address
-/// receives at most 480 bytes per second.
-const RESPONSE_LIMITS: PrefixLimits = PrefixLimits {
-    block: BlockSize::SITE,
-    per_block: 10,
-    total: 100,
-    counters: 1024,
-};
-/// Unknown attributes listed in an error response: enough for diagnosis, and the response stays
-/// small.
-const STUN_UNKNOWN_MAX: usize = 8;
+use crate::limits::{RESPONSE_LIMITS, STUN_REQUEST_LENGTH_MAX, STUN_UNKNOWN_MAX};
+
 /// Attribute types below this value are mandatory to understand (RFC 8489 section 14).
 const OPTIONAL_FROM: u16 = 0x8000;
 /// Maximum length of a response, in bytes: an error with a full list of attributes, or an IPv6
