@@ -18,7 +18,6 @@ $request -subj /CN=ca -addext keyUsage=keyCertSign -keyout ca.key -out ca.crt
 $request -subj /CN=server -addext basicConstraints=CA:FALSE -addext "subjectAltName=$1" \
     -CA ca.crt -CAkey ca.key -keyout server.key -out server.crt"#;
 
-/// The programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProviderKind {
     /// npm's `oidc-provider`. Its client is public, and it replaces a refresh token at each use.

@@ -32,7 +32,6 @@ pub struct ShapingView {
     pub state: ShapingState,
     /// Why they do not use the primary path.
     pub diversion: Option<Diversion>,
-    /// The measurements.
     pub figures: ShapingFigures,
 }
 

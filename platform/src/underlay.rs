@@ -79,7 +79,6 @@ pub trait NetworkChanges: Send + Sync {
 /// An address of this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalAddress {
-    /// The address.
     pub ip: IpAddr,
     /// Whether the kernel probably uses this address as the source of its replies to datagrams that
     /// arrive there. For further addresses of an interface, and for addresses on an interface

@@ -14,7 +14,6 @@ use wire::user::{Hosting, UserRefusal};
 
 use super::Driver;
 
-/// The components.
 impl Driver {
     /// This machine, the other members, invites and the ledger.
     #[must_use]

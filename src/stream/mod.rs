@@ -65,7 +65,6 @@ pub(crate) enum StreamEvent {
     Closed {
         /// The stream's number. It is not reused for a long time.
         number: u32,
-        /// The reason.
         reason: CloseReason,
     },
 }

@@ -21,7 +21,6 @@ use super::upgrade::read_head;
 /// An HTTP proxy, and the servers that bypass it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proxy {
-    /// The proxy.
     pub url: ProxyUrl,
     /// The value of `NO_PROXY`: domains, addresses and prefixes, separated by commas, or `*`.
     pub exceptions: String,

@@ -61,7 +61,6 @@ impl SegmentBatch {
         }
     }
 
-    /// The destination.
     #[must_use]
     pub fn remote(&self) -> Remote {
         self.to.remote

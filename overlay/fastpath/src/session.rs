@@ -65,7 +65,6 @@ pub struct Session {
     pub peer: usize,
     /// Our role in the handshake.
     pub role: Role,
-    /// The cipher.
     pub suite: Suite,
     outbound: LessSafeKey,
     inbound: LessSafeKey,

@@ -346,7 +346,7 @@ impl Routes {
     }
 }
 
-/// The snapshot.
+/// An immutable snapshot of all that the workers need to handle a packet.
 #[derive(Clone)]
 pub struct Tables {
     /// Which peer or port gets a packet.

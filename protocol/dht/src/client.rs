@@ -31,7 +31,6 @@ pub struct Operation(u64);
 pub enum Output {
     /// Send a datagram.
     Send {
-        /// The node.
         to: SocketAddrV4,
         /// The UDP payload.
         datagram: Vec<u8>,

@@ -41,7 +41,6 @@ pub enum Need {
 pub enum Output {
     /// Send a datagram.
     Send {
-        /// The node.
         to: SocketAddrV4,
         /// The UDP payload.
         datagram: Vec<u8>,

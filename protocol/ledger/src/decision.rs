@@ -444,7 +444,6 @@ pub enum Note {
     Counted {
         #[n(0)]
         invite: EntryId,
-        /// The number.
         #[n(1)]
         count: u32,
     },

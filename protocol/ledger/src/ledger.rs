@@ -65,7 +65,6 @@ pub struct Changes {
     pub nodes: BTreeSet<NodeId>,
     /// The set of admins.
     pub offices: bool,
-    /// The invites.
     pub invites: bool,
     /// The removed guests.
     pub guests: bool,

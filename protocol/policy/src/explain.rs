@@ -63,7 +63,6 @@ impl Questions {
 /// A decision with its reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// The decision.
     pub is_allowed: bool,
     /// One sentence with the question and the reason.
     pub reason: String,

@@ -32,7 +32,6 @@ use zeroize::Zeroizing;
 /// The state of the other components, as far as presence reads it.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
-    /// The members.
     pub membership: MembershipQueries<'a>,
     /// The records, and the lighthouses.
     pub directory: &'a Directory,

@@ -23,7 +23,6 @@ pub struct MachineView {
     pub is_suspended: bool,
     /// Whether it is online.
     pub presence: Presence,
-    /// The rest.
     pub details: MachineDetails,
 }
 

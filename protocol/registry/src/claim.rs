@@ -45,7 +45,6 @@ pub enum OwnershipBasis {
 /// A member's claim to a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NameClaim {
-    /// The member.
     pub node: NodeId,
     since_s: u64,
     /// Whether the name is delegated to the member.

@@ -47,7 +47,6 @@ struct Offer {
 /// The owner of a name, and who may publish under it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ownership<'a> {
-    /// The owner.
     pub holder: NameClaim,
     /// The nodes that may publish under the name.
     pub sharing: &'a Sharing,

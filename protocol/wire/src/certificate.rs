@@ -78,14 +78,12 @@ pub enum CertificateMessage {
         /// The sender's zone, such as `home.internal`.
         #[n(0)]
         zone: String,
-        /// The certificate.
         #[n(1)]
         subject: Subject,
     },
     /// Answers a request with the chain from the CA down to the requested certificate.
     #[n(1)]
     Issued {
-        /// The CA.
         #[n(0)]
         authority: Authority,
         /// An admin's intermediate.

@@ -402,7 +402,6 @@ pub enum Message {
     /// newer than the sender's, and later their new versions.
     #[n(34)]
     Locate {
-        /// The member.
         #[n(0)]
         node: NodeId,
         /// The sequences of the sender's records, in the same order; 0 for a missing one.

@@ -174,7 +174,6 @@ pub enum Answer {
     /// The joiner is not a member and cannot become one with this invite.
     #[n(1)]
     Refused {
-        /// The reason.
         #[n(0)]
         refusal: EnrolmentRefusal,
     },

@@ -106,7 +106,6 @@ pub enum ResponsePayload {
     /// The responder has authenticated the initiator but rejects the session.
     #[n(1)]
     Refused {
-        /// The reason.
         #[n(0)]
         refusal: HandshakeRefusal,
         /// The responder's clock, seconds since 1970.

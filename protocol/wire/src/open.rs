@@ -58,10 +58,8 @@ pub enum Application {
     /// A step of a [login](crate::login).
     #[n(2)]
     Login {
-        /// The machine.
         #[n(0)]
         request: Request,
-        /// The step.
         #[n(1)]
         call: LoginCall,
         /// Whether the machine is a member, and only renews the login of its user.

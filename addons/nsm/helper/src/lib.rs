@@ -91,7 +91,6 @@ impl Plan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
-    /// The destinations.
     pub prefix: IpNet,
     /// The next hop, which counts as on the link. A TUN device needs none.
     pub via: Option<IpAddr>,

@@ -325,7 +325,6 @@ pub struct Security {
 /// A periodic check of a container, as in Kubernetes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Probe {
-    /// The check.
     pub handler: Handler,
     /// Time from the container's start to the first check.
     pub delay_s: u32,

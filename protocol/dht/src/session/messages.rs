@@ -70,7 +70,6 @@ pub enum Event {
     Value {
         /// The seed of the request.
         seed: [u8; 32],
-        /// The value.
         bytes: Vec<u8>,
     },
     /// Addresses that were announced under an info hash.

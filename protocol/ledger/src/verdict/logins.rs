@@ -16,7 +16,6 @@ pub enum Sso {
     Unlinked,
     /// The first account that logs in with this verified address becomes the user's.
     Expected {
-        /// The address.
         address: String,
         /// Whether the login of the previous account had ended. A link does not lift that block.
         is_blocked: bool,

@@ -10,7 +10,6 @@ use wire::{Claims, Name, NodeId};
 /// The result of a promotion, demotion or revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoleChange {
-    /// The node.
     pub selected: Selected,
     /// False if it already had the role.
     pub is_changed: bool,

@@ -167,7 +167,6 @@ impl Value {
         Self::parse(kind, text, |target| DomainName::of_record(target, zone))
     }
 
-    /// The type.
     #[must_use]
     pub fn kind(&self) -> Kind {
         match self {

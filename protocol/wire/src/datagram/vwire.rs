@@ -96,7 +96,6 @@ pub struct VwireHeader {
     pub to: VwireAddress,
     /// Whether the wire carries Ethernet frames, and not IP packets.
     pub is_ethernet: bool,
-    /// The content.
     pub form: VwireForm,
 }
 

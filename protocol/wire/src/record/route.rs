@@ -96,7 +96,6 @@ pub struct ForwardingFault {
     /// The [`AdvertisedRoute::prefix`].
     #[cbor(n(0), encode_with = "encode_prefix", decode_with = "decode_prefix")]
     pub prefix: IpNet,
-    /// The reason.
     #[n(1)]
     pub cause: FaultCause,
 }
