@@ -14,7 +14,7 @@ use work_model::{
 use work_runtime::Route;
 
 use crate::limits::{CLUSTER_RECORDS_MAX, LINKED_SERVICES_MAX};
-use crate::names::{ENDPOINT_LABEL, GUEST_LABEL, HOST_LABEL};
+use crate::names::{ENDPOINT_LABEL, HOST_LABEL};
 
 const SPECIFICATION: &str = "1.1.0";
 
@@ -224,13 +224,8 @@ impl Service {
     }
 
     fn endpoint(&self, instance: &api::Instance) -> Option<Endpoint> {
-        let guest = instance.labels.get(GUEST_LABEL)?;
-        // An older agent does not tell endpoints from the replicas of a workload with the same
-        // name.
-        let (host, named) = match instance.labels.get(HOST_LABEL) {
-            Some(host) => (host, instance.labels.get(ENDPOINT_LABEL)?.as_str()),
-            None => (guest, ""),
-        };
+        let host = instance.labels.get(HOST_LABEL)?;
+        let named = instance.labels.get(ENDPOINT_LABEL)?;
         let target = |(index, (_, number)): (usize, &(Port, u16))| match self.target_name(index) {
             Some(_) => named.split(',').nth(index)?.parse().ok(),
             None => Some(*number),

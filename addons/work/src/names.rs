@@ -14,7 +14,7 @@ use crate::store::digest;
 
 /// This label places an instance at the addresses of a guest.
 pub(crate) const GUEST_LABEL: &str = "hopmesh.guest";
-/// The name of the pod below the name of the instance. Older agents do not set it.
+/// The name of the pod below the name of the instance.
 pub(crate) const HOST_LABEL: &str = "hopmesh.host";
 /// Marks an endpoint of the service with the instance's name. The value has one field for each port
 /// of the service, separated by commas: the pod's port if the service refers to it by name.

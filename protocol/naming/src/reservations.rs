@@ -18,7 +18,7 @@ pub struct NameReservation {
     /// Whether it names a set of replicas, so that `NAME-0`, `NAME-1` and so on are reserved too.
     pub has_replicas: bool,
     /// The sets behind a name without replicas. Their hosts may publish under it too. If one
-    /// publisher has no list, as with version 0.2, the hosts of all sets may.
+    /// publisher has no list, the hosts of all sets may.
     pub sets: Option<Vec<Name>>,
     /// The node that has signed it.
     pub publisher: NodeId,
@@ -224,8 +224,8 @@ fn latest(
     latest
 }
 
-/// The sets in the lists of these requests. `None` if a publisher lists nothing, as with version
-/// 0.2, because the others may not know its sets.
+/// The sets in the lists of these requests. `None` if a publisher lists nothing, because the others
+/// may not know its sets.
 fn listed_sets(requests: &[&NameReservation]) -> Option<Vec<Name>> {
     let with_lists = requests.iter().filter(|it| it.sets.is_some());
     let listers: BTreeSet<_> = with_lists.map(|it| it.publisher).collect();

@@ -336,7 +336,7 @@ fn selected(service: &ZoneService, is_chosen: impl Fn(&Instance) -> bool) -> Opt
     ))
 }
 
-/// The host name of a replica. Older agents only name its guest.
+/// The host name of a replica, or else the name of its guest.
 pub(super) fn host_name(instance: &Instance) -> Option<&str> {
     instance
         .labels

@@ -22,8 +22,7 @@ const STATES = {
   different: { tone: "warning", text: "Differs", detail: "It catches up when it connects." },
   held: { tone: "warning", text: "Keeps a void removal", detail: "See its status." },
   closed: { tone: "bad", text: "Denies all traffic", detail: "See its status." },
-  "old-node": { tone: "warning", text: "Older Hopmesh", detail: "It may miss changes: upgrade it." },
-  unknown: { text: "No report", detail: "It is offline, or runs an older Hopmesh." },
+  unknown: { text: "No report", detail: "It is offline." },
 };
 // Names in a cell, until the user asks for all.
 const NAMES_MAX = 8;
