@@ -140,7 +140,7 @@ impl Driver {
             .any(|(_, access)| *access == InternetAccess::Direct)
         {
             self.open_internet();
-            self.update_gateway(self.node.peering().public_addresses(clock::now()));
+            self.keep_guests_from(self.node.peering().public_addresses(clock::now()));
         }
         let denied = guests
             .iter()
@@ -157,13 +157,13 @@ impl Driver {
         let shared = Arc::downgrade(&self.shared);
         let deliver = move |offload, packet: &[u8]| {
             if let Some(shared) = shared.upgrade() {
-                shared.deliver_from_gateway(offload, packet);
+                shared.deliver_from_internet(offload, packet);
             }
         };
         match InternetGateway::start(self.host.index(), self.snapshots.zone(), deliver) {
             Ok(gateway) => {
                 let gateway = self.internet.insert(Arc::new(gateway));
-                self.shared.set_gateway(gateway.clone());
+                self.shared.set_internet(gateway.clone());
             }
             Err(error) => {
                 tracing::error!(%error, "guests cannot reach the internet: restart the node");
@@ -172,7 +172,7 @@ impl Driver {
     }
 
     /// Keeps the guests from the addresses that this machine has on the internet.
-    pub(super) fn update_gateway(&self, public_addresses: Vec<IpAddr>) {
+    pub(super) fn keep_guests_from(&self, public_addresses: Vec<IpAddr>) {
         if let Some(gateway) = &self.internet {
             gateway.set_public_addresses(public_addresses);
         }

@@ -101,7 +101,7 @@ impl Driver {
         self.shared.udp.retry_segmentation();
         let public = self.node.peering().public_addresses(clock::now());
         self.connectivity.check_mapping(&public);
-        self.update_gateway(public);
+        self.keep_guests_from(public);
         if self.host.polls_networks(&self.node) {
             self.host
                 .refresh_networks(&*self.underlay, &mut self.node, self.files.directory())

@@ -2,6 +2,7 @@
 //! before it reads the next batch.
 
 use fastpath::{Coalescer, Inbound, inbound};
+use node::stun::looks_like_stun;
 use node::{DropReason, Port, Remote, SocketId, Tables};
 use std::ops::Range;
 use wire::datagram::is_measure;
@@ -9,7 +10,7 @@ use wire::offload::Offload;
 
 use super::{Buffers, Lane, ToNode, Worker};
 use crate::limits::{READ_BYTES_MAX, READS_MAX};
-use crate::stun::{self, looks_like_stun};
+use crate::stun;
 use platform::clock;
 use platform::device::Offloads;
 use platform::sync::lock;

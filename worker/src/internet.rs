@@ -83,23 +83,23 @@ impl Worker {
 
 impl Shared {
     /// Sets the gateway, unless there is one.
-    pub fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
+    pub fn set_internet(&self, gateway: Arc<dyn Gateway>) {
         self.internet.get_or_init(|| gateway);
     }
 
-    /// Writes a packet from the gateway to its guest's device. `None` if the guest is gone or has
+    /// Writes a packet from the internet to its guest's device, unless the guest is gone or has
     /// lost its access.
-    pub fn deliver_from_gateway(&self, offload: Offload, packet: &[u8]) -> Option<()> {
-        let port = self
-            .tables
-            .load()
-            .port(Packet::parse(packet).ok()?.destination)?;
+    pub fn deliver_from_internet(&self, offload: Offload, packet: &[u8]) {
+        let parsed = Packet::parse(packet).ok();
+        let Some(port) = parsed.and_then(|it| self.tables.load().port(it.destination)) else {
+            return;
+        };
         self.devices.with(port, |to| {
-            (to.internet() == InternetAccess::Direct).then_some(())?;
-            to.device
-                .send(offload, once(packet))
-                .ok()
-                .map(|_| to.counters.rx.count(packet.len()))
-        })?
+            if to.internet() == InternetAccess::Direct
+                && to.device.send(offload, once(packet)).is_ok()
+            {
+                to.counters.rx.count(packet.len());
+            }
+        });
     }
 }

@@ -1,5 +1,5 @@
-//! A worker: a thread that moves packets between its queue of the [`Device`] and its UDP sockets
-//! via the fast path.
+//! The threads that move packets. A worker moves them between its queue of the [`Device`] and its
+//! UDP sockets via the fast path. It also serves the tunnels of [`guests`], and answers [`stun`].
 //!
 //! ```text
 //! device ─read─▶ superpacket ─fastpath::outbound─▶ segmented, encrypted in place ─▶ batch ─one call─▶ UDP

@@ -1,6 +1,5 @@
 //! The workers of a node. They start together, and when one stops, all stop.
 
-use std::io;
 use std::num::NonZeroUsize;
 use std::sync::mpsc;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -8,7 +7,7 @@ use std::thread::{Builder, JoinHandle, available_parallelism};
 
 use anyhow::{Context, Result, anyhow};
 
-use super::{FurtherLane, Lane, Shared, ToNode, ToWorker, Worker};
+use super::{Lane, Shared, ToNode, ToWorker, Worker};
 use platform::device::Device;
 
 /// Maximum number of workers if the configuration does not set one. A mesh of laptops gains nothing
@@ -49,7 +48,8 @@ impl WorkerPool {
             let Some(queue) = device.another_queue() else {
                 break;
             };
-            match with_lane(queue, shared) {
+            let queue = queue.map_err(anyhow::Error::from);
+            match queue.and_then(|queue| Ok((queue, shared.udp.open_lane()?))) {
                 Ok((device, lane)) => workers.push((device, Lane::Further { number, lane })),
                 Err(error) => {
                     tracing::warn!("continuing with {number} of {count} workers: {error}");
@@ -107,11 +107,6 @@ impl WorkerPool {
         let ended: Vec<Result<()>> = self.threads.into_iter().map(join).collect();
         ended.into_iter().collect()
     }
-}
-
-/// Adds the sockets to the queue of an additional worker.
-fn with_lane<Q>(queue: io::Result<Q>, shared: &Shared) -> Result<(Q, FurtherLane)> {
-    Ok((queue?, shared.udp.open_lane()?))
 }
 
 /// Stops all workers when it is dropped.

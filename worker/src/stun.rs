@@ -17,7 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Instant;
 
 use node::stun::{HEADER_LENGTH, is_request};
-pub use node::stun::{looks_like_stun, request, response_transaction};
+pub use node::stun::{request, response_transaction};
 use stun_rs::attributes::stun::{ErrorCode, UnknownAttributes, XorMappedAddress};
 use stun_rs::methods::BINDING;
 use stun_rs::{

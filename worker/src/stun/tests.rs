@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use node::stun::looks_like_stun;
+
 use super::*;
 use platform::entropy;
 
