@@ -1,6 +1,8 @@
 //! Whether a command has changed anything.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use platform::sync::lock;
 
 /// The words for a change that is not on disk.
 pub const UNSAVED_WARNING: &str = "the change applies, but the disk has not accepted it, so a reboot \
@@ -46,11 +48,11 @@ impl Changes {
     }
 
     fn add(&self, effect: Effect) {
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = lock(&self.0);
         *noted = Some(effect).max(*noted);
     }
 
     fn effect(&self) -> Option<Effect> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 }

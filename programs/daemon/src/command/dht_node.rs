@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::{Context as _, bail};
@@ -14,6 +14,7 @@ use cmdline::{Context, Failure};
 use config::{HostPort, LogLevel};
 use mainline::async_dht::AsyncDht;
 use mainline::{RequestFilter, RequestSpecific, ServerSettings};
+use platform::sync::lock;
 use platform::terminal::termination;
 use platform::{clock, entropy};
 use serde_json::json;
@@ -107,10 +108,7 @@ impl Budget {
     }
 
     fn allows(&self, from: Ipv4Addr, now: Instant) -> bool {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take(from.into(), now)
+        lock(&self.0).take(from.into(), now)
     }
 }
 

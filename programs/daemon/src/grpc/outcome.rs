@@ -1,10 +1,11 @@
 //! Tells the caller whether a call has changed anything, in the metadata [`api::CHANGED`].
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use hopmesh::engine::Driver;
 use hopmesh::engine::Effect;
 use hyper::header::HeaderValue;
+use platform::sync::lock;
 use tonic::{Code, Status};
 
 use crate::control::GrpcFuture;
@@ -16,7 +17,7 @@ pub(crate) struct Outcome(Arc<Mutex<Option<Effect>>>);
 
 impl Outcome {
     pub(crate) fn note(&self, effect: Option<Effect>) {
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut noted = lock(&self.0);
         *noted = effect.max(*noted);
     }
 
@@ -24,7 +25,7 @@ impl Outcome {
     pub(super) fn report(self, response: GrpcFuture) -> GrpcFuture {
         Box::pin(async move {
             let mut response = response.await?;
-            let value = match *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            let value = match *lock(&self.0) {
                 None => return Ok(response),
                 Some(Effect::Unchanged) => "false",
                 Some(Effect::Changed) => "true",

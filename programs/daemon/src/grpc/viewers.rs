@@ -5,12 +5,13 @@
 //! they see.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use hopmesh::engine::{CallError, CallErrorKind};
 use hopmesh::engine::{Driver, Pending, Pong};
 use platform::advice::{ROOT, USE_PRIVILEGES};
+use platform::sync::lock;
 use tonic::Status;
 use wire::Admission;
 use wire::limiter::{Rate, TokenBucket};
@@ -108,7 +109,7 @@ impl Viewers {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

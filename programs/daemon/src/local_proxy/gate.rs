@@ -7,11 +7,12 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use hopmesh::engine::Callers;
 use hopmesh::engine::Dialer;
 use hopmesh::engine::{Connection, Datagrams};
+use platform::sync::lock;
 use platform::{listeners, process};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::service::Protocol;
@@ -95,22 +96,14 @@ impl Gate {
     /// Notes a port as the node's own, until the result is dropped.
     pub(super) fn claim(&self, port: OwnPort) -> Arc<OwnPort> {
         let port = Arc::new(port);
-        let mut ports = self
-            .shared
-            .own_ports
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut ports = lock(&self.shared.own_ports);
         ports.retain(|port| port.strong_count() > 0);
         ports.push(Arc::downgrade(&port));
         port
     }
 
     fn is_own(&self, port: OwnPort) -> bool {
-        let ports = self
-            .shared
-            .own_ports
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let ports = lock(&self.shared.own_ports);
         ports
             .iter()
             .filter_map(Weak::upgrade)
