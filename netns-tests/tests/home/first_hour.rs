@@ -13,14 +13,17 @@ const WITHOUT_HELP: &str = "[dht]\nenabled = false\n[port_mapping]\nenabled = fa
 /// Longer than the time for which a join waits for an answer.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Waits for a verdict, and checks that the other commands agree.
+/// Waits for a verdict, and checks that the other commands agree. A verdict changes as the
+/// machine learns more, so only one that holds before and after those commands counts.
 pub(super) fn await_verdict(machine: &Machine, code: &str) -> Value {
-    let verdict = wait_until(code, 2 * PATIENCE, || {
-        let verdict = machine.status()["outside"].take();
-        (verdict["code"] == code).then_some(verdict)
+    let outside = || machine.status()["outside"].take();
+    let (verdict, netcheck, doctor) = wait_until(code, 2 * PATIENCE, || {
+        let verdict = Some(outside()).filter(|verdict| verdict["code"] == code)?;
+        let netcheck = machine.json(&["netcheck"]);
+        let doctor = machine.hopmesh(&["doctor"]).stdout;
+        (outside() == verdict).then_some((verdict, netcheck, doctor))
     });
-    assert_eq!(machine.json(&["netcheck"])["outside"], verdict);
-    let doctor = machine.hopmesh(&["doctor"]).stdout;
+    assert_eq!(netcheck["outside"], verdict);
     let summary = verdict["summary"].as_str().expect("it is text");
     assert!(doctor.contains(summary), "{doctor}");
     verdict
