@@ -1,7 +1,8 @@
 //! The real ufw and firewalld on a machine. Their packages are unpacked in a mount namespace, so
 //! the host has neither.
 
-use crate::{DEADLINE, Machine, Process, wait_until};
+use crate::machine::COMMAND;
+use crate::{Machine, Process, wait_until};
 
 /// Unpacks the packages over `/usr` and `/etc`, with our profiles. `$0` is the repository. Keeps
 /// the namespace alive.
@@ -45,11 +46,11 @@ impl<'a> Firewall<'a> {
         let mut firewall = Self::unpack(machine);
         let bus = firewall
             .start("exec dbus-daemon --config-file=/run/dbus/bus.conf --nofork --print-address");
-        bus.wait_stdout(DEADLINE, |text| text.find("unix:"));
+        bus.wait_stdout(COMMAND, |text| text.find("unix:"));
         let firewalld = firewall.start("exec firewalld --nofork --nopid");
         firewall.services = vec![firewalld, bus];
-        wait_until("firewalld runs", DEADLINE, || {
-            (firewall.start("firewall-cmd --state").done(DEADLINE).code == Some(0)).then_some(())
+        wait_until("firewalld runs", COMMAND, || {
+            (firewall.start("firewall-cmd --state").done(COMMAND).code == Some(0)).then_some(())
         });
         firewall
     }
@@ -59,7 +60,7 @@ impl<'a> Firewall<'a> {
     /// # Panics
     /// If it fails.
     pub fn shell(&self, line: &str) -> String {
-        self.start(line).done(DEADLINE).ok()
+        self.start(line).done(COMMAND).ok()
     }
 
     fn unpack(machine: &'a Machine) -> Self {
@@ -73,7 +74,7 @@ impl<'a> Firewall<'a> {
             UNPACK,
             repository,
         ]);
-        let ready = namespace.wait_stdout(DEADLINE, |text| text.find("ready"));
+        let ready = namespace.wait_stdout(COMMAND, |text| text.find("ready"));
         assert!(
             ready.is_some(),
             "`cargo xtask test` downloads the packages: {}",

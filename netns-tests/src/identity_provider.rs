@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use crate::machine::COMMAND;
 use crate::{DEADLINE, DOWNLOADS, Machine, Process, npm, wait_until};
 
 const DRIVER: &str = concat!(
@@ -87,7 +88,7 @@ impl IdentityProvider {
         };
 
         let process = self.drive(machine, &["serve", &programs]);
-        let ready = process.wait_stdout(2 * DEADLINE, |text| text.find("ready\n"));
+        let ready = process.wait_stdout(COMMAND, |text| text.find("ready\n"));
         assert!(ready.is_some(), "{}{}", process.stdout(), process.stderr());
         self.process = Some(process);
     }
@@ -166,7 +167,7 @@ impl IdentityProvider {
     }
 
     fn run(&self, machine: &Machine, arguments: &[&str]) -> String {
-        self.drive(machine, arguments).done(DEADLINE).ok()
+        self.drive(machine, arguments).done(COMMAND).ok()
     }
 
     fn drive(&self, machine: &Machine, arguments: &[&str]) -> Process {
