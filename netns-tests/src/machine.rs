@@ -12,8 +12,7 @@ use crate::preconditions::Namespace;
 use crate::segment::{Plug, Segment};
 use crate::{DEADLINE, Done, LinkConditions, Process, Router, Underlay, Wire, wait_until};
 
-/// Timeout for the commands of other programs, and for the start of their servers. The slowest
-/// transfers a gigabyte through a debug build on a busy machine.
+/// Timeout for commands. The slowest transfers a gigabyte through a debug build on a busy machine.
 pub(crate) const COMMAND: Duration = Duration::from_secs(180);
 /// The host number of a container until its `eth0` is deleted. No machine has it.
 const CONTAINER_NUMBER: u32 = 240;
